@@ -268,14 +268,20 @@ FILE_INTRODUCTION = """
 - A key that works "only with" something else draws a warning if that is missing.
 """
 RIG_INTRODUCTION = """\
-A rig file describes the boards that a campaign runs on. It has one of these tables: `[[board]]` for real boards,
-`[sim]` for simulated ones, `[virtual]` or `[lab]` for processes on your computer, or `[chip]` for emulated Picos.
-`brownout rig new` writes a rig file for real boards.
+A rig file describes the boards that a campaign runs on. It has `[[board]]` tables for real boards, or one of `[sim]`,
+`[virtual]`, `[lab]` and `[chip]`. A rig with real boards is a [*bench*](../guides/bench.md#the-rig-file) if it has
+`[links]`, and otherwise a [*local rig*](../guides/boards.md). A rig with `[sim]` or `[virtual]` may have a
+[`[sites]` table](campaign-file.md#sites), for campaigns that have none.
 
-A rig with real boards is a *bench* if its file has a `[links]` table, and otherwise a *desk*.
+Values are written as in [campaign files](campaign-file.md). Relative paths start at the file's folder, except for
+serial ports, `tools`, and the commands of jigs and switches.
+"""
+MODELS_INTRODUCTION = """
+## Board models
 
-The [glossary](../concepts/how-a-run-works.md#glossary) explains the terms. A rig with `[sim]` or `[virtual]` may have a
-[`[sites]` table](campaign-file.md#sites), which applies to campaigns that have none.
+[Supported boards](../guides/boards.md#supported-boards) lists the images. With `reset` in `[jig]`, an ESP32 is reset by
+the RTS line of its USB port. A board on any other port is reset at MicroPython's prompt.
+
 """
 CAMPAIGN_INTRODUCTION = """
 A campaign may also have the [`[sim]` table](rig-file.md#sim) of a rig file.
@@ -384,31 +390,25 @@ def _format_key_default(value: Any) -> str:
 
 def rig_file_page() -> str:
     from brownout.config.rig.boards import load_board_models
-    from brownout.config.rig.usb_ports import USB_PORT_KINDS
     from brownout.util.toml_keys import MODEL_FILE, RIG_FILE
 
-    rows = []
-    for model in load_board_models():
-        kinds = [USB_PORT_KINDS[name] for name in model.usb]
-        resets = "; ".join(
-            f"{kind.description}: {'by RTS' if kind.resets_by_rts else 'at its prompt'}" for kind in kinds
-        )
-        command = f"chip uf2 {model.image}.uf2" if model.platform == "rp2" else f"chip write {model.image}.bin"
-        writing = model.chip and inline_code(command + ("" if model.platform == "rp2" else f" --chip {model.chip}"))
-        rows.append((inline_code(model.name), model.description, writing, resets, f"{model.boots_within_s:g}"))
+    rows = [
+        (inline_code(model.name), _format_resetting_ports(model), f"{model.boots_within_s:g}")
+        for model in load_board_models()
+    ]
     return (
-        f"# Rig files\n\n{GENERATED_NOTE}\n<!-- Source: each `TableKeys` in host/brownout/. -->\n\n"
-        f"{RIG_INTRODUCTION}\n"
-        "Times, paths and keys without a default are as in [campaign files](campaign-file.md).\n"
-        "The rule for relative paths does not cover serial ports, `tools`, or the commands of jigs and switches.\n"
-        f"{_format_key_tables(RIG_FILE)}\n## Board models\n\n"
-        "These are the values of a board's `model`. `brownout rig new` recognises it by the end of MicroPython's "
-        "banner. The images are at micropython.org/download. A reset by RTS needs `reset` in `[jig]`, which "
-        "`rig new --bench` writes; without it, every board is reset at its prompt.\n\n"
-        + markdown_table(("`model`", "boards", "written with", "USB port: reset", "boots within, s"), rows)
+        f"# Rig files\n\n{GENERATED_NOTE}\n{RIG_INTRODUCTION}{_format_key_tables(RIG_FILE)}{MODELS_INTRODUCTION}"
+        + markdown_table(("`model`", "ports that reset by RTS", "boots within, s"), rows)
         + "\nEach model is defined by a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
         + _format_key_tables(MODEL_FILE).replace("\n## ", "\n### ")
     )
+
+
+def _format_resetting_ports(model: Any) -> str:
+    from brownout.config.rig.usb_ports import USB_PORT_KINDS
+
+    kinds = [USB_PORT_KINDS[name] for name in model.usb]
+    return "; ".join(kind.description for kind in kinds if kind.resets_by_rts)
 
 
 def fault_key_rows(group: str) -> list[tuple[str, ...]]:
@@ -461,14 +461,35 @@ def heap_needs_table() -> str:
 
 
 DRIVERS_INTRODUCTION = """\
-A driver operates one type of power switch. You choose it in a `[power.NAME]` table of the [rig file](rig-file.md).
-The examples below show each driver's extra keys; `volts` is the normal
-voltage of an adjustable supply.
+A driver operates one type of power switch. You choose it in a `[power.NAME]` table of the [rig file](rig-file.md). The
+examples show each driver's extra keys; `volts` is the normal voltage of an adjustable supply.
 
-The column "reads back" says what Brownout can ask the switch, to confirm that an outlet is on or off. The driver
-`gpioset` leaves a process running to hold each pin that it has switched. With version 1 of the GPIO library libgpiod,
-a pin's level is known only while that process runs.
+The column "reads back" says how Brownout confirms that an outlet is on or off. `gpioset` leaves a process running to
+hold each pin; with libgpiod 1, a pin's level is known only while that process runs.
 
+"""
+NETWORK_SWITCHES_SECTION = """
+## PoE switches and Kasa plugs
+
+The driver `labgrid` reaches both, after `pipx install 'labgrid[snmp,kasa]'` on the gateway. These values of `backend`
+follow labgrid's sources, and have not been tried on hardware:
+
+- `poe_mib` is a managed switch, by SNMP. It needs a community `private` that may write.
+- `poe_netgear_plus` is a Netgear Plus switch, whose ports count from 0, and `ubus` a switch with OpenWrt.
+- `tplink` is a Kasa power strip, whose sockets count from 0.
+
+For a single Kasa plug, use the program `kasa` of the package `python-kasa`, and `outlet = "plug/1"`. A mains adapter
+keeps a board running for a while, so make such cuts several seconds long.
+
+```toml
+[power.plug]
+driver = "command"
+gateway = "east"
+device = "192.0.2.22"
+on = ["kasa", "--host", "{device}", "on"]
+off = ["kasa", "--host", "{device}", "off"]
+state = ["sh", "-c", "kasa --host $0 feature state | sed -n 's/.*: True$/on/p; s/.*: False$/off/p'", "{device}"]
+```
 """
 CUSTOM_DRIVER_SECTION = """
 ## A driver of your own
@@ -515,6 +536,7 @@ def drivers_page() -> str:
             DRIVERS_INTRODUCTION,
             markdown_table(("driver", "controls", "extra keys", "reads back"), rows),
             *samples,
+            NETWORK_SWITCHES_SECTION,
             CUSTOM_DRIVER_SECTION.format((ROOT / "tools" / "relays.py").read_text(encoding="utf-8")),
         )
     )

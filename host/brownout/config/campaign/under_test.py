@@ -366,7 +366,7 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         "flash; 0 turns it off. It needs `run` and `flash` in the rig's "
         "[`[virtual]`](rig-file.md#virtual)", UnderTest.search_s),
     "staggered": Key(BOOLEAN, "if true, the run fails when the boards keep retrying the broker at the same instants;"
-                     " see [the rule](outage-tests.md#notes-on-keys)", UnderTest.staggered),
+                     " see [the rule](outage-tests.md#reconnecting)", UnderTest.staggered),
     "library": Key(TEXT.read_by(_read_library),
         "the source of common packages that `program` imports, such as `umqtt`: a checkout of micropython-lib, or "
         "the URL of a package index; by default that of `mip`",

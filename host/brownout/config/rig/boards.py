@@ -95,8 +95,8 @@ class BoardModel:
     usb: tuple[str, ...] = declare(TEXTS,
         "the kinds of USB port that such boards have: `bridge`, `serial-jtag`, `otg` or `rp2`", ())
     slower: float = declare(number_in(1, 100),
-        "the factor by which a campaign's times are stretched on slow real boards. The largest value among a rig's"
-        " models applies; if that is 1, the boards' measured speed decides. A campaign is not stretched if it sets"
+        "the factor by which a campaign's times are scaled on slow real boards. The largest value among a rig's"
+        " models applies; if that is 1, the boards' measured speed decides. A campaign is not scaled if it sets"
         " every time in `[timing]`, or tests your own firmware (`[under_test]`)", 1.0)
     # fmt: on
 
@@ -192,97 +192,67 @@ def _lowercase_text(pattern: re.Pattern[str], max_length: int, allowed: str) -> 
 
 MODEL_NAME = TEXT.read_by(lambda table, _name: read_model_name(table))
 TXPOWER = number_in(2, 31, description="dBm")
-SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]",
-    "The SSH login of a board that is a Raspberry Pi. It belongs to the `[[board]]` table above it.", {
+SSH_KEYS = TableKeys(RIG_FILE, "[board.ssh]", "The SSH login of the Raspberry Pi in the `[[board]]` table above it.", {
     "host": Key(TEXT,
-        "the machine's host name, its IP address, or an alias in `~/.ssh/config`. That file supplies the jump hosts,"
-        " and whatever the following keys leave out"),
-    "port": Key(TCP_PORT, "the TCP port of its SSH server; by default the one in ~/.ssh/config, or 22", None),
-    "user": Key(text_up_to(64), "the user to log in as; by default the one that `ssh` would use", None),
-    "key": Key(PATH,
-        "the file with the private SSH key; no other key is then tried. By default, those that `ssh` would try, also"
-        " in ssh-agent", None),
-    "known_hosts": Key(PATH,
-        "a known_hosts file with the machine's host key, by default that of `ssh`; an unknown or changed key is"
-        " refused", None),
+        "a host name, an IP address, or an [alias of `ssh`](../guides/bench.md#ssh-names), whose settings supply the"
+        " defaults of the next four keys"),
+    "port": Key(TCP_PORT, "the port of the SSH server", None),
+    "user": Key(text_up_to(64), "the user to log in as", None),
+    "key": Key(PATH, "the file with the private key; no other key is then tried", None),
+    "known_hosts": Key(PATH, "the file with the host key; an unknown or changed key is refused", None),
     "agent": Key(BOOLEAN, "if true, `key` is used through ssh-agent; needed if it has a passphrase", False),
     "tools": Key(text_up_to(1024),
-        "the folder on that machine in which Brownout installs its programs; a relative path starts at the user's"
-        " home", ".brownout/bin"),
+        "the folder for Brownout's programs; a relative path starts at the user's home", ".brownout/bin"),
 })  # fmt: skip
 GATEWAY_KEYS = TableKeys(RIG_FILE, "[gateway.NAME]",
-    "A gateway is a Linux machine to which boards or power switches are connected. Other tables refer to it by "
-    "NAME.", {
-    "transport": Key(one_of(("local", "ssh")),
-        "`ssh` for a machine that Brownout logs in to, or `local` for this machine. The other keys are only for "
-        "`ssh`"),
+    "A Linux machine to which boards or power switches are connected.", {
+    "transport": Key(one_of(("local", "ssh")), "`local` is this machine, and takes no other key"),
     **SSH_KEYS.keys,
 })  # fmt: skip
-BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]",
-    "One real board of a bench or a desk. Repeat the table for each board.", {
-    "name": Key(IDENTIFIER,
-        "the board's name in commands and reports, and by default in MQTT topics; the shipped campaigns expect b1, b2"
-        " and so on"),
+BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]", "One real board. Repeat the table for each board.", {
+    "name": Key(IDENTIFIER, "the board's name; the shipped campaigns expect b1, b2 and so on"),
     "model": Key(MODEL_NAME,
-        "the type of board, one of the [board models](#board-models). A board without a model keeps its own firmware,"
-        " and is not flashed", ""),
+        "one of the [board models](#board-models). A board without one keeps its own firmware", ""),
     "port": Key(TEXT,
-        "the board's serial port, preferably a stable name under /dev/serial/by-id or by-path. "
-        "`rfc2217://HOST:PORT` is a port on a serial server, and `socket://HOST:PORT` one that passes on bare bytes,"
-        " without DTR and RTS. Both need a `gateway` that uses SSH"),
-    "gateway": Key(TEXT,
-        "the `[gateway.NAME]` that the board's USB cable is plugged into. A bench needs one that uses SSH; at a "
-        "desk the default is this machine", None),
-    "mesh": Key(one_of(MESHES),
-        "how the board exchanges messages with the others: `mqtt` over its own network connection, or `serial` "
-        "over its USB cable, with your computer passing them on. A campaign's `serial_only` can make an `mqtt` board "
-        "use its cable instead", "mqtt"),
+        "the serial port, preferably under /dev/serial/by-id or by-path. A serial server is `rfc2217://HOST:PORT`, or"
+        " `socket://HOST:PORT` without DTR and RTS, and needs a `gateway` that uses SSH"),
+    "gateway": Key(TEXT, "the gateway that the board is plugged into. A bench needs one that uses SSH", None),
+    "mesh": Key(one_of(MESHES), "whether messages to other boards go over the network or over the USB cable", "mqtt"),
     "tls": Key(BOOLEAN,
-        "whether the board connects to a bench's broker with TLS. With Brownout's firmware, an ESP32 without"
-        " PSRAM or an ESP32-C3 lacks the memory, and needs false; see"
-        " [security](../concepts/security.md#boards-without-tls)", True),
+        "whether the board connects to a bench's broker with TLS; [small boards"
+        " cannot](../concepts/security.md#boards-without-tls)", True),
     "mqtt_port": Key(TCP_PORT,
-        "the TCP port to which the board connects for MQTT. The default is 1883. On a bench each board needs its own"
-        " port, so if two or more boards lack this key, they get unused ports from 9001 up, in file order. A desk uses"
-        " this key only for your own firmware", None),
+        "the board's MQTT port, by default 1883. On a bench, several boards without this key get ports from 9001 up. A"
+        " local rig uses it only for your own firmware", None),
     "outlet": Key(TEXT,
-        "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers this board alone. A bench requires it, except for a"
-        " Raspberry Pi, which needs it only for power faults. At a desk, a campaign with power faults needs it for"
-        " every board", None),
+        "`NAME/NUMBER`: the outlet of `[power.NAME]` that powers only this board. Power faults need it, and a bench"
+        " requires it for all boards but Pis", None),
     "boots_within_s": Key(number_in(1, 600),
-        "how long the board may take from power-on until its firmware has booted. By default twice what it took at"
-        " the start of the run, and at least the value of its [model](#board-models)", None),
-    "txpower": Key(TXPOWER, "the board's Wi-Fi transmit power; overrides `txpower` in `[wifi]`", None, "dBm"),
+        "the time limit for a boot. By default twice the first boot of the run, and at least the [model's"
+        " limit](#board-models)", None),
+    "txpower": Key(TXPOWER, "overrides `txpower` in `[wifi]`", None, "dBm"),
     "device": Key(TEXT.read_by(read_network_device_name),
-        "the gateway's network interface that leads only to this board, such as `lan3`. Linux's traffic control acts on"
-        " it for the faults that `[links]` sets to `tc`", None),
-    "ssh": Key(TABLE,
-        "the SSH login that the model `raspberry-pi` requires, written as `[board.ssh]`; it replaces `port` and"
-        " `gateway`. Only for a bench", None),
+        "the gateway's network interface that leads only to this board, for faults that `[links]` sets to `tc`", None),
+    "ssh": Key(TABLE, "replaces `port` and `gateway` for a `raspberry-pi` on a bench", None),
     "access_point": Key(TEXT, "the `[access_point.NAME]` that the board joins; requires `station`", None),
     "station": Key(_lowercase_text(_MAC_PATTERN, 17, "the MAC address of its radio, such as 24:6f:28:00:00:01"),
-        "the board's Wi-Fi MAC address, by which the access point disconnects it; requires `access_point`", None),
+        "the board's Wi-Fi MAC address; requires `access_point`", None),
     "id": Key(_lowercase_text(_HEX_PATTERN, 64, "the value of machine.unique_id() in hex, such as e6614c311b7e6f35"),
-        "the board's `machine.unique_id()` in hex. At a desk, Brownout uses it to find a board that was moved to "
-        "another USB port of this machine, except in campaigns that test your own firmware", None),
-    "tags": Key(TEXTS.read_by(_read_tags), "labels of your choice, by which the option `--where` selects boards", None),
+        "`machine.unique_id()` in hex. A local rig finds a moved board by it, except in outage tests", None),
+    "tags": Key(TEXTS.read_by(_read_tags), "labels by which `--where` selects boards", None),
     "clock_mhz": Key(integer_in(*CLOCK_RANGE_MHZ),
-        "the processor clock that Brownout's firmware sets on a Pico or Pico W, if the chip can generate it exactly;"
-        " by default MicroPython's", None),
+        "the [processor clock of a Pico or Pico W](../guides/boards.md#overclocking-a-pico), if the chip can generate"
+        " it exactly", None),
     "flight": Key(BOOLEAN,
-        "whether the board records its inputs so that `brownout replay` can repeat its run. Recording takes 5 KiB of"
-        " a virtual board's heap. The default is true, except on an ESP32 without `psram`", None),
-    "psram": Key(BOOLEAN,
-        "whether the board is an ESP32 whose MicroPython uses PSRAM, as `brownout rig new` finds out. Campaigns then"
-        " take no account of a plain ESP32's small memory", False),
+        "whether the board records its inputs for `brownout replay`, which takes 5 KiB of heap. True by default, except"
+        " on an ESP32 without `psram`", None),
+    "psram": Key(BOOLEAN, "whether an ESP32's MicroPython uses PSRAM", False),
     "baud_rate": Key(integer_in(300, 10_000_000),
-        "the speed of the serial console of a board that runs your own firmware; by default 115200", None, "bit/s"),
+        "the console speed of your own firmware; by default 115200", None, "bit/s"),
     "dtr": Key(BOOLEAN,
-        "whether DTR is asserted while the serial port is open; set false if the adapter wires DTR straight to an"
-        " ESP32's IO0 pin", True),
-    "rts": Key(BOOLEAN,
-        "whether RTS is asserted while the serial port is open; set false if the adapter wires RTS straight to an"
-        " ESP32's EN pin", True),
+        "whether DTR is asserted on the open port; [some"
+        " adapters](../guides/troubleshooting.md#a-board-cannot-be-flashed) need false", True),
+    "rts": Key(BOOLEAN, "whether RTS is asserted on the open port", True),
     **OVERRIDE_KEYS.without("mac").keys,
 })  # fmt: skip
 MODEL_KEYS = TableKeys(MODEL_FILE, "[model]",

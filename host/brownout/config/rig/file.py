@@ -29,28 +29,22 @@ from .sim_timing import SimSettings
 from .sites import Sites, read_sites
 from .tags import matching_board_names
 
-RIG_KEYS = TableKeys(RIG_FILE, "[rig]",
-    "A rig is the set of boards that a campaign runs on, with their switches and network. This table names it.", {
+RIG_KEYS = TableKeys(RIG_FILE, "[rig]", "Settings of the whole rig.", {
     "name": Key(IDENTIFIER, "the rig's name in reports; lower-case letters, digits, - and _"),
     "description": Key(text_up_to(400), "a one-line description of the rig", ""),
     "bed": Key(IDENTIFIER, "the first level of all MQTT topics of Brownout's firmware", "bed"),
     "fit_campaigns": Key(BOOLEAN,
-        "what a bench does if a campaign asks for more boards than it has. If false, it refuses the campaign. If true,"
-        " it runs the campaign with fewer boards, unless that would reduce the number of boards that vote to less than"
-        " three. A desk always behaves as if this were true", False),
+        "whether a bench scales down a campaign that asks for more boards, to no fewer than three voters. A local rig"
+        " always does", False),
     "only_servers": Key(BOOLEAN,
-        "whether a bench of Raspberry Pis runs only [existing servers](../guides/servers.md). It then needs no broker:"
-        " the setup installs none, and other campaigns are refused", False),
+        "whether a bench of Pis runs only [existing servers](../guides/servers.md), and so needs no broker", False),
 })  # fmt: skip
 FAULT_SUPPORT_KEYS = TableKeys(RIG_FILE, "[faults]",
-    "Declares which faults the rig can cause. Each key is a [kind of fault](faults.md), as in"
-    ' `cut = "physical"`. The default, `absent`, makes a fault'
-    " unavailable. The other two values both allow it, and only document how it is caused: `physical` if it really"
-    " happens to the board or its network, `injected` if software imitates it."
-    "\n\nWithout this table, a desk and a `[virtual]` rig with a `run` command"
-    " get the faults that Brownout derives from the rest of the file,"
-    " and other rigs get none. Listing a fault does not make it possible: on real"
-    " boards, for example, `sag` still needs an adjustable supply, and `unplug` commands in `[jig]`.", {
+    'Each key is a [kind of fault](faults.md) that the rig can cause, as in `cut = "physical"`. The values `physical`'
+    " and `injected` both allow the fault, and document whether it really happens or software imitates it. The default,"
+    " `absent`, makes it unavailable. A listed fault still needs its equipment, such as an adjustable supply for"
+    " `sag`.\n\nWithout this table, a local rig and a `[virtual]` rig with `run` get the faults that the rest of the"
+    " file makes possible. Other rigs get none.", {
     name: Key(one_of(map(str, Support)), kind.summary, str(Support.ABSENT)) for name, kind in KINDS.items()
 })  # fmt: skip
 

@@ -57,15 +57,10 @@ DRIVERS: Mapping[str, tuple[str, ...]] = {name: tuple(module.OPTIONS) for name, 
 
 
 POWER_KEYS = TableKeys(RIG_FILE, "[power.NAME]",
-    "A power switch with numbered outlets, such as a USB hub or a relay board. [Its driver](power-drivers.md) may"
-    " have further keys.", {
-    "driver": Key(TEXT, f"the driver for this type of switch: {', '.join(DRIVERS)}, or a Python file of your own"),
-    "gateway": Key(TEXT,
-        "the `[gateway.NAME]` on which the switch's commands run; a rig without `[links]` may leave it out to use this"
-        " machine"),
-    "device": Key(TEXT,
-        "identifies the switch to its driver: for example a USB hub's location, a relay board's serial number or "
-        "a smart plug's address"),
+    "A power switch with numbered outlets. [Its driver](power-drivers.md) may have further keys.", {
+    "driver": Key(TEXT, "the name of a driver, or a Python file of your own"),
+    "gateway": Key(TEXT, "the gateway that operates the switch; a local rig may leave it out"),
+    "device": Key(TEXT, "identifies the switch to its driver, such as a hub's location or a plug's address"),
 })  # fmt: skip
 
 

@@ -26,17 +26,15 @@ class SimSettings:
     most_boards: int = declare(integer_in(1, MAX_SIMULATED_BOARDS),
         "the most boards that a campaign may ask for", MAX_SIMULATED_BOARDS)
     latency: str = declare(one_of(LATENCY_DISTRIBUTIONS),
-        "how the latency of one network hop, between a board and the broker, is distributed; `latency_ms` has its"
-        " parameters", "uniform")
+        "the distribution of the latency between a board and the broker", "uniform")
     latency_ms: tuple[float, float] = declare(interval_in(0, MAX_MS).read_by(_read_latency),
-        "the latency of one hop, as `[a, b]`: always a (`constant`), between a and b (`uniform`), or a plus a random"
-        " delay with the mean b (`exponential`). In all three cases, b must be at least a. One number stands for both",
+        "that latency as `[a, b]`, with b at least a: always a (`constant`), between a and b (`uniform`), or a plus a"
+        " random delay with the mean b (`exponential`). One number stands for both",
         (0.2, 0.8))
     serial_ms: float = declare(DURATION, "the time that a message takes over a serial cable", 1.0)
     boot_ms: float = declare(DURATION,
         "the time from power-on until the firmware starts, before a random delay is added", 150.0)
-    connect_ms: float = declare(DURATION,
-        "the time from the firmware's start until it first tries to connect to the broker", 15.0)
+    connect_ms: float = declare(DURATION, "the time from then until the first attempt to connect", 15.0)
     work_ms: float = declare(DURATION, "the time that a board takes to process one message", 0.3)
     program_ms: float = declare(DURATION, "the duration of one flash write", 0.1)
     erase_ms: float = declare(DURATION, "the duration of one flash erase", 0.5)
@@ -56,9 +54,8 @@ class SimSettings:
 
 
 SIM_KEYS = TableKeys(RIG_FILE, "[sim]",
-    "Simulated boards. All durations here are in simulated time. A campaign may have this table too, without"
-    " `most_boards`, so that a study can vary it. A MicroPython project uses only `latency`, `latency_ms`, `boot_ms`"
-    " and `switch_ms`; other times draw a warning.", keys_of(SimSettings))  # fmt: skip
+    "Simulated boards. A campaign may have this table too, without `most_boards`. A MicroPython project uses only"
+    " `latency`, `latency_ms`, `boot_ms` and `switch_ms`.", keys_of(SimSettings))  # fmt: skip
 
 
 def read_sim_timing(table: TomlTable) -> dict[str, Any]:

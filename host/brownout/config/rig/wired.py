@@ -71,75 +71,49 @@ def _read_jig_command(table: TomlTable, name: str) -> tuple[str, ...]:
 
 
 COMMAND = TEXTS.read_by(_read_jig_command)
-WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]",
-    "The Wi-Fi network that real boards join. Flashing writes these settings to the boards that use MQTT, except those"
-    " of the model `raspberry-pi`.", {
+WIFI_KEYS = TableKeys(RIG_FILE, "[wifi]", "The Wi-Fi network that real boards other than Pis join.", {
     "ssid": Key(text_up_to(32), "the network's name; it must offer 2.4 GHz"),
     "password": Key(text_up_to(64, 0), "the network's password; empty for an open network"),
     "txpower": Key(TXPOWER,
-        "the boards' transmit power, by default the chip's own setting. Many small ESP32-C3 boards connect only "
-        "if it is lowered to 8.5. For a Pico W, the value is rounded down to a whole number", None, "dBm"),
+        "the transmit power, by default the chip's own. A Pico W rounds it down to a whole number", None, "dBm"),
 })  # fmt: skip
 BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
-    "The MQTT broker (mosquitto) of a bench. A desk starts its own broker for each run, so it may leave this table out,"
-    " or give only `host`.", {
-    "host": Key(TEXT,
-        "the address at which the boards and your computer reach the broker; at a desk, it is the address at which"
-        " the boards reach your computer"),
-    "port": Key(TCP_PORT,
-        "the TCP port at which your computer connects to the broker, with TLS; usually 8883", 1883),
+    "The MQTT broker of a bench. A local rig starts its own, and takes only `host`.", {
+    "host": Key(TEXT, "the address at which the boards reach the broker"),
+    "port": Key(TCP_PORT, "the port at which your computer connects, with TLS; usually 8883", 1883),
     "gateway": Key(TEXT, "the `[gateway.NAME]` that runs the broker"),
     "through_ssh": Key(BOOLEAN,
-        "whether your computer reaches the broker through the gateway's sshd, because `host` is on a network that only"
-        " the boards share with the gateway. Behind a jump host it always does", False),
-    "unit": Key(text_up_to(64),
-        "the systemd unit through which faults kill and start the broker, on a gateway that lacks the service"
-        " `brownout-broker`", "mosquitto"),
-    "ca": Key(PATH,
-        "the certificate of the bench's certificate authority, as `FOLDER/ca.pem`. `brownout rig setup` creates "
-        "it, and puts the keys and passwords into the same folder"),
-    "passwords": Key(PATH,
-        "the file with the MQTT passwords; `brownout rig setup` creates it as `passwords.json` in the folder of "
-        "`ca`"),
+        "whether your computer reaches the broker through the gateway's sshd, as it always does behind a jump"
+        " host", False),
+    "unit": Key(text_up_to(64), "the broker's systemd unit, on a gateway without `brownout-broker`", "mosquitto"),
+    "ca": Key(PATH, "the certificate authority's `FOLDER/ca.pem`, which `brownout rig setup` creates"),
+    "passwords": Key(PATH, "`passwords.json` in the same folder, with the MQTT passwords"),
 })  # fmt: skip
 SAFETY_KEYS = TableKeys(RIG_FILE, "[safety]",
-    "Limits that protect real boards. The cuts that a power switch makes, and the erases from "
-    "flashing and running Brownout's firmware, are counted for each board, across runs. A command that is expected "
-    "to exceed such a count is refused, unless you pass `--force`.", {
-    "cycles_per_hour": Key(integer_in(1, 100_000),
-        "the maximum number of power cuts of one board in any hour", SafetySpec.cycles_per_hour),
-    "cycles_per_minute": Key(integer_in(1, 10_000),
-        "the maximum number of power cuts of one board in any minute", SafetySpec.cycles_per_minute),
+    "[Wear budgets](../guides/bench.md#budgets) and other limits that protect each real board.", {
+    "cycles_per_hour": Key(integer_in(1, 100_000), "the most power cuts in any hour", SafetySpec.cycles_per_hour),
+    "cycles_per_minute": Key(integer_in(1, 10_000), "the most power cuts in any minute", SafetySpec.cycles_per_minute),
     "erases_per_day": Key(integer_in(0, 100_000_000),
-        "the maximum number of flash block erases of one board in 24 hours, checked before flashing, and "
-        "before and during a run; 0 selects "
-        "the rate at which the flash would last a year", 0),
-    "stagger_s": Key(number_in(0, 60),
-        "the delay between switching on one board and the next, for a USB hub that cannot start all at once",
+        "the most flash block erases in 24 hours; 0 selects the rate at which the flash lasts a year", 0),
+    "stagger_s": Key(number_in(0, 60), "the delay between switching on one board and the next",
         SafetySpec.stagger_s),
     "most_volts": Key(number_in(MIN_VOLTS, MAX_VOLTS),
-        "the highest voltage that a programmable supply may be set to; by default 3.6 V, or 5.25 V if the "
-        "supply's normal voltage (`volts`) is above 3.6 V", None),
+        "the highest setting of a programmable supply; by default 3.6 V, or 5.25 V if its `volts` is above 3.6"
+        " V", None),
 })  # fmt: skip
 JIG_KEYS = TableKeys(RIG_FILE, "[jig]",
-    "A jig is hardware that you add for faults that need more than a power switch. Each key is the command that "
-    "operates it, as a list of arguments. On a bench it runs on the board's gateway, and otherwise on your "
-    "computer. `{board}` is replaced by the board's name, and `{port}` by its serial port. Boards of the model"
-    " `raspberry-pi` do not use these commands.", {
+    "The commands that operate [extra wiring](../guides/boards.md#extra-wiring), as lists of arguments. They run"
+    " without a shell, on a bench's gateway or else on your computer. `{board}` and `{port}` become the board's name"
+    " and serial port. Pis do not use them.", {
     "reset": Key(COMMAND,
-        'the command that pulses the reset pin. On a gateway, `[".brownout/bin/brownout-serial", "reset", "{port}"]`'
-        " resets an ESP32 through the RTS line. Boards whose [port](#board-models) has no such line, and all boards"
-        " if this key is missing, are reset at their prompt", None),
-    "unplug": Key(COMMAND,
-        "the command that disconnects the data lines of the board's USB cable, and leaves its power on", None),
-    "plug": Key(COMMAND, "the command that reconnects the data lines after `unplug`", None),
-    "wipe": Key(COMMAND,
-        "the command that erases the journal, the flash area with the board's state; it runs while the board's "
-        "outlet is off. Without it, Brownout erases the journal at the board's prompt", None),
+        'pulses the reset pin. On a gateway, `[".brownout/bin/brownout-serial", "reset", "{port}"]` resets an ESP32 by'
+        " RTS. Without this key, boards are reset at their prompt", None),
+    "unplug": Key(COMMAND, "disconnects the USB data lines, and leaves the power on", None),
+    "plug": Key(COMMAND, "reconnects the data lines", None),
+    "wipe": Key(COMMAND, "erases the journal while the outlet is off, for `wipe` and `restore`", None),
     "arm": Key(COMMAND,
-        "the command that prepares a circuit to cut the power during the board's flash write or erase number"
-        " `{operation}`, counted from this command; `{byte}` says how far into it. Both are keys of the fault"
-        " `cut_mid_write`. If `{operation}` is 0, it has to disarm the circuit", None),
+        "prepares a circuit for `cut_mid_write`: it must cut the power `{byte}` bytes into flash operation number"
+        " `{operation}`, counted from now. Operation 0 disarms it", None),
 })  # fmt: skip
 
 

@@ -21,40 +21,28 @@ BOARD_KEY_BY_METHOD = {"nftables": "address", "hostapd": "access_point", "tc": "
 SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
 _UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 LINK_KEYS = TableKeys(RIG_FILE, "[links]",
-    "How a bench causes network faults. Its boards reach the broker through the *link proxy*, a program that "
-    "drops or delays their MQTT messages on command.", {
-    "gateway": Key(TEXT, "the `[gateway.NAME]` that runs the proxy; it has to be the one that runs the broker"),
-    "control": Key(text_up_to(1024),
-        "the absolute path of the proxy's control program on the gateway, in the form `FOLDER/bin/linkctl`; "
-        "Brownout installs the proxy into FOLDER"),
-    "isolate": Key(one_of(ISOLATION_METHODS),
-        "[what cuts a board off](../guides/bench.md#links) in the fault `isolate`: the link proxy (`proxy`), a "
-        "gateway's firewall by the board's IP address (`nftables`) or by its TCP port on the proxy "
-        "(`nftables-port`), or the Wi-Fi access point (`hostapd`)", "proxy"),
+    "How a bench [causes network faults](../guides/bench.md#choose-what-cuts-a-link). By default the *link proxy* in"
+    " front of the broker drops or delays messages.", {
+    "gateway": Key(TEXT, "the gateway that runs the proxy and the broker"),
+    "control": Key(text_up_to(1024), "the absolute path `FOLDER/bin/linkctl`; Brownout installs the proxy into FOLDER"),
+    "isolate": Key(one_of(ISOLATION_METHODS), "what causes the fault `isolate`", "proxy"),
     **{
-        kind: Key(one_of(("proxy", "tc")),
-            f"[what causes](../guides/bench.md#choose-what-cuts-a-link) the fault `{kind}`", "proxy")
+        kind: Key(one_of(("proxy", "tc")), f"what causes the fault `{kind}`", "proxy")
         for kind in TC_FAULT_KINDS
     },
     "lease_s": Key(number_in(2, 3600),
-        "while a network fault lasts, your computer keeps renewing it at the gateway. After this long without a"
-        " renewal, as when your computer has crashed, the gateway undoes the fault", 15.0),
+        "how long the gateway keeps a fault after your computer has fallen silent", 15.0),
     "slower": Key(number_in(1, 100),
-        "the least factor by which a campaign's times are stretched, for [a gateway](../guides/bench.md#a-slow-gateway)"
-        " that is slower than `rig qualify` has found", 1.0),
+        "the smallest factor by which times are scaled, for [a slow gateway](../guides/bench.md#a-slow-gateway)", 1.0),
     "listen": Key(text_up_to(255), "the address that the proxy listens on; by default the broker's `host`", None),
     "plain_port": Key(TCP_PORT,
-        "the TCP port on the gateway's loopback interface at which the proxy connects to mosquitto, without TLS."
-        " The setup takes the first free port from this one on, by default from 1884. It skips 1883, which the"
-        " gateway's own mosquitto may need", None),
+        "the loopback port at which the proxy reaches mosquitto. The setup takes the first free one from here on, by"
+        " default from 1884, and skips 1883", None),
 })  # fmt: skip
 ACCESS_POINT_KEYS = TableKeys(RIG_FILE, "[access_point.NAME]",
-    "A Wi-Fi access point that a bench's gateway provides with the program hostapd. Faults can turn it off, or "
-    "disconnect single boards.", {
+    "A Wi-Fi access point that a bench's gateway provides with hostapd.", {
     "gateway": Key(TEXT, "the `[gateway.NAME]` that runs hostapd"),
-    "device": Key(TEXT,
-        "the Wi-Fi interface, as `interface` in hostapd.conf; that file also has to set "
-        "`ctrl_interface=/var/run/hostapd`"),
+    "device": Key(TEXT, "the `interface` of hostapd.conf, which must also set `ctrl_interface=/var/run/hostapd`"),
 })  # fmt: skip
 
 

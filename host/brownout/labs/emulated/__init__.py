@@ -51,11 +51,8 @@ class ChipSpec(SimSpec):
 
 
 CHIP_KEYS = TableKeys(RIG_FILE, "[chip]", "Emulated Raspberry Pi Picos.", {
-    "image": Key(PATH,
-        "the UF2 file that the Picos run: MicroPython, or your own firmware. The option `--image` overrides it. One of"
-        " the two is required, unless the campaign names an image as `program` in `[under_test]`", None),
+    "image": Key(PATH, "the UF2 file that the Picos run, unless `--image` or the campaign's `program` names one", None),
     "clock_mhz": Key(integer_in(*CLOCK_RANGE_MHZ),
-        "the processor clock that Brownout's firmware sets, if the chip can generate it exactly; by default"
-        " MicroPython's", None),
+        "the [processor clock](../guides/boards.md#overclocking-a-pico) that Brownout's firmware sets", None),
 })  # fmt: skip
 PLACE = ChipSpec

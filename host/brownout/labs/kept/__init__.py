@@ -56,9 +56,7 @@ def _read_lab_boards(directory: Path) -> tuple[BoardSpec, ...]:
         raise RigError(f"{path} cannot be read ({error}); stop the lab and start it again: brownout lab down") from None
 
 
-LAB_KEYS = TableKeys(RIG_FILE, "[lab]", "Makes the rig use a *lab*: virtual boards that you have started with `brownout"
-                     " lab up`, and that keep running between runs.", {
-    "directory": Key(PATH,
-        "the folder that was given to `brownout lab up --directory`; by default that command's default folder", None),
+LAB_KEYS = TableKeys(RIG_FILE, "[lab]", "The running virtual boards of `brownout lab up`.", {
+    "directory": Key(PATH, "the `--directory` of that command, if it had one", None),
 })  # fmt: skip
 PLACE = PersistentLabSpec
