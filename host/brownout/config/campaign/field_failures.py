@@ -41,7 +41,7 @@ CHURN_KEYS = TableKeys(CAMPAIGN_FILE, "[churn]",
     "kind": _KIND_KEY,
 })  # fmt: skip
 OUTAGES_KEYS = TableKeys(CAMPAIGN_FILE, "[outages]",
-    "Replays [a record of outages](../guides/field-failures.md#replay-a-night) as faults.", {
+    "Replays [a record of outages](../guides/field-failures.md#replay-recorded-outages) as faults.", {
     "file": Key(PATH,
         "a CSV file with the columns board, start, end and perhaps kind, or time, board and event; or mosquitto's log"),
     "speed": Key(number_in(0.001, 1e6), "how many times faster than in the file the outages come and go", 1),
