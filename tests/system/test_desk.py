@@ -240,3 +240,14 @@ def test_jig_resets_boards_without_outlets_in_a_run(tmp_path: Path, b1_outlet: s
         )
         cli_runner.run_brownout("run", "c.toml", "--rig", "rig.toml", code=0, folder=tmp_path)
     assert (tmp_path / "resets").read_text().split() == [*([] if b1_outlet else ["b1"]), "b2", "b3", "b2"]
+
+
+@pytest.mark.long
+def test_bound_for_which_the_boards_have_no_room_needs_force(tmp_path: Path) -> None:
+    (tmp_path / "c.toml").write_text('[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\n[bounds]\npool = 64\n')
+    with start_lab(tmp_path / "boards", "b1", "b2", "b3", heap="esp32") as lab:
+        run_brownout(tmp_path, "rig", "new", "--port", str(Path(lab.serial_port("b1")).parent))
+        stderr = run_brownout(tmp_path, "run", "c.toml", "--rig", "rig.toml", code=4).stderr
+        assert "it sets `pool` to 64" in stderr and "--force" in stderr
+        forced = cli_runner.run_brownout("run", "c.toml", "--rig", "rig.toml", "--force", code=None, folder=tmp_path)
+    assert forced.returncode in (0, 3) and "too little memory" in forced.stdout

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+import random
 import re
 import shlex
+import signal
+import time
 from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 from brownout.history.types import FaultRecord, FaultStage
+from campaign_process import CampaignProcess, fault_records
 from cli_runner import run_brownout
 from virtual_lab_helpers import LabUnderTest, start_lab
 
@@ -35,6 +39,14 @@ device = "relays"
 on = ["{switch}", "on", "{outlet}"]
 off = ["{switch}", "off", "{outlet}"]
 state = ["{switch}", "state", "{outlet}"]
+"""
+OVERLAPPING_FAULTS = """
+campaign = { name = "overlapping", duration_s = 100, voters = 3 }
+fault = [
+    { kind = "cut", select = ["b1"], at_s = 0.2, for_s = 90 },
+    { kind = "isolate", select = ["b2"], at_s = 0.6, for_s = 90 },
+    { kind = "cut", select = ["b3"], at_s = 1.0, for_s = 90 },
+]
 """
 BOARD_TEMPLATE = '[[board]]\nname = "b{n}"\nmodel = "virtual"\nport = "{port}"\noutlet = "own/{n}"\n'
 
@@ -92,6 +104,34 @@ def test_tool_success_without_switching_is_error(desk: FaultySwitchDesk) -> None
     desk.mode_file.write_text("deaf-off crash")
     output = desk.run_brownout("power", "off", "b3", code=4)
     assert "the switch of b3 does not say off" in output and "Segmentation" in output
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("action", ["off", "cycle"])
+def test_board_that_stays_on_is_an_error(action: str, desk: FaultySwitchDesk) -> None:
+    """The rig file has mixed up two outlets, so the switch obeys, and another board goes off."""
+    rig_file = desk.folder / "rig.toml"
+    rig_file.write_text(re.sub(r"own/([12])", lambda match: f"own/{3 - int(match[1])}", rig_file.read_text()))
+    assert "b1 stayed on" in desk.run_brownout("power", action, "b1", code=4)
+    assert desk.powered_off_boards() == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_ctrl_c_at_a_drawn_moment_of_the_faults_leaves_the_rig_healed(seed: int, desk: FaultySwitchDesk) -> None:
+    rng = random.Random(seed)
+    with CampaignProcess(desk.folder, OVERLAPPING_FAULTS, "--rig", "rig.toml", "--trust-switches") as campaign:
+        fault_count = rng.randint(1, 3)
+        while campaign.count_faults_at_stage("applied") < fault_count:
+            time.sleep(0.01)
+        time.sleep(rng.uniform(0, 0.5))
+        campaign.process.send_signal(signal.SIGINT)
+        assert campaign.wait_for_exit().returncode == 130
+    assert desk.powered_off_boards() == []
+    records = fault_records(campaign.runs_folder)
+    applied, healed = ({one["id"] for one in records if one["stage"] == stage} for stage in ("applied", "healed"))
+    assert applied <= healed
+    assert "nothing to heal" in desk.run_brownout("heal")
 
 
 @pytest.mark.long

@@ -90,7 +90,7 @@ def _try_check(run: Run, rules: ObservationRules) -> Check | None:
 
 
 def _call_check(run: Run, rules: ObservationRules, *, may_assert: bool = True) -> Check:
-    """Calls it once. A result that has dropped a finding, or rests on nothing but wrong names, is `unknown`."""
+    """Calls it once. A result that has dropped a finding, or has asked for a wrong name, is `unknown`."""
     watched_run = WatchedRun(run)
     with watch_truth_tests() as truth_tests, watch_findings() as unread:
         returned = _get_result(watched_run, rules, may_assert=may_assert)
@@ -101,8 +101,8 @@ def _call_check(run: Run, rules: ObservationRules, *, may_assert: bool = True) -
         return result
     if detail := _describe_lost_result(rules.file, truth_tests, list(unread.values())):
         return replace(result, verdict=Verdict.UNKNOWN, tested=True, detail=detail, remedy=PASS_RESULT_ON)
-    if warnings and result.tested and not (watched_run.has_received or _may_get_variables(rules)):
-        detail = f"check(run) received nothing, and so tested nothing: {warnings[0]}"
+    if warnings and result.tested:
+        detail = f"check(run) has asked for something that cannot occur: {warnings[0]}"
         return replace(result, verdict=Verdict.UNKNOWN, detail=detail, remedy="correct that name in the check file")
     return result
 

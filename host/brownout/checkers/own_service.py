@@ -1,4 +1,4 @@
-"""Checks that each working board of a user's protocol answers its clients. This is part of the check `answers`.
+"""Checks that each working board of a user's protocol or program answers its clients, for the check `answers`.
 
 It needs no model, and so knows neither what a board needs for an answer nor which answer is right. A refusal counts as
 an answer, and so does one that another board gives in its place. A board that has answered before may need others, and
@@ -23,7 +23,8 @@ from .service import MAX_EVIDENCE_OPERATIONS, MIN_UNANSWERED, MIN_WAIT_NS, PROMP
 
 STATE_KEY = f"{STATE_PREFIX}own_service"
 ANY = ""  # stands for every kind of operation
-LEADER_ADVICE = 'if only a leader answers, declare ABOUT = {"only_leader_answers": True}'
+PROTOCOL_ADVICE = 'declare ABOUT = {"only_leader_answers": True}'
+PROGRAM_ADVICE = "set `only_leader_answers = true` in [program]"
 Group = tuple[str, str]  # a board, and a kind of operation or ANY
 
 
@@ -157,10 +158,11 @@ def _report(run: Run, service: Service, group: Group, silence: Silence, findings
         return
     service.has_reported = True
     requests = f"{kind} requests".strip()
+    advice = PROGRAM_ADVICE if run.plan.program else PROTOCOL_ADVICE
     from_text, until_text = run.moment(silence.examples[0].invoked_ns), run.moment(_end_ns(silence.examples[-1]))
     findings.wrong(
         f"{board} answered none of {silence.request_count} {requests} from {from_text} to {until_text}, although no"
-        f" fault kept it from that; {LEADER_ADVICE}",
+        f" fault kept it from that; if only a leader answers, {advice}",
         *silence.examples,
         kind=FindingKind.REFUSAL,
     )

@@ -11,22 +11,13 @@ from .analysis.run.run import Run
 from .analysis.run.verdict_part import EVENT, OPERATION, VerdictPart
 from .dropped_findings import is_called_by_user
 
-# These members describe the campaign and its faults. Any other may hand on what the boards did.
-SETTING_MEMBERS = frozenset(
-    (
-        *("boards", "voters", "ids", "weights", "neighbours", "option", "plan", "lost_boards", "live_boards"),
-        *("outages", "disturbed", "times", "finished", "healed_ns", "ended_ns", "progress_ns", "converge_ns"),
-    )
-)
-
 
 class WatchedRun:
-    """Stands in for a Run. has_received: whether the check has got anything that the boards did."""
+    """Stands in for a Run."""
 
     def __init__(self, run: Run) -> None:
         self._watched = run
         self._empty_names: dict[tuple[str, str], None] = {}  # (EVENT or OPERATION, name), in order
-        self.has_received = False
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -36,12 +27,10 @@ class WatchedRun:
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__"):  # such as those that `copy` looks for on an empty object
             raise AttributeError(name)
-        self.has_received |= name not in SETTING_MEMBERS
         return getattr(self._watched, name)
 
     def of(self, *kinds: str) -> list[BoardEvent]:
         events = self._watched.of(*kinds)
-        self.has_received |= bool(events)
         if is_called_by_user():  # our own helpers ask for whatever any protocol may have
             self._empty_names |= {(EVENT, str(kind)): None for kind in kinds if kind not in self._watched.by_kind}
         return events
@@ -49,7 +38,6 @@ class WatchedRun:
     def acknowledged(self, names: Iterable[str]) -> list[Operation]:
         names = [names] if isinstance(names, str) else list(names)
         operations = self._watched.acknowledged(names)
-        self.has_received |= bool(operations)
         if is_called_by_user():
             found_names = {operation.operation for operation in operations}
             self._empty_names |= {(OPERATION, str(name)): None for name in names if name not in found_names}

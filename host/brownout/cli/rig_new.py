@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError
+from ..history.password_search import WIFI_PASSWORD_VARIABLE
 from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from .common import NEW_FILE, PATH, split_names
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from ..labs.bench.new_rig import GatewayFacts
     from ..labs.desk.ports import PortIdentity
 
-WIFI_PASSWORD_VARIABLE = "BROWNOUT_WIFI_PASSWORD"  # environment variable that replaces the password prompt
 BENCH_GATEWAY_NAME = "pi"
 DEFAULT_KNOWN_HOSTS = Path("~/.ssh/known_hosts")
 TOOLS_FOLDER = ".brownout/bin"

@@ -61,9 +61,11 @@ def describe_cluster(plan: Plan) -> Cluster:
 
 
 def _list_operations_of_every_board(plan: Plan) -> list[str]:
-    """The operations of users' protocols that the clients ask for, unless only a leader has to answer them."""
-    if plan.program is not None or not plan.subject.has_clients:
+    """The operations of users' protocols or program that the clients ask for, unless only a leader has to answer."""
+    if not plan.subject.has_clients:
         return []
+    if plan.program is not None:
+        return [] if plan.program.only_leader_answers else sorted(_used_operations(plan))
     protocols = [name for name in custom_protocols(plan.protocols) if not PROTOCOLS[name].only_leader_answers]
     return sorted(_used_operations(plan).intersection(protocol_operations(protocols)))
 

@@ -33,7 +33,7 @@ from .gc_tuning import disable_gc
 from .in_progress import end_at_last_event, is_run_in_progress, read_progress
 from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines
 from .outliers import select_genuine_events
-from .passwords import PASSWORDS_KEY, mask_record
+from .passwords import PASSWORDS_KEY, mask_event, mask_record
 from .table_files import Connection
 from .types import BOOT_SERIES_GAP, MAX_UPTIME_MS, BoardEvent, FaultRecord, FaultStage, Gap, History, Operation, Outcome
 from .writer import EventWriter, encode_json
@@ -141,7 +141,7 @@ class RunFolder:
         # For each operation that has not ended: its index, and the time in its first line.
         self._open_operations: dict[tuple[int, int], tuple[int, int]] = {}
         self.operation_count = 0
-        self.passwords: set[str] = set()  # they are masked when the run is finished
+        self.passwords: set[str] = set()  # those that it learns late are masked when the run is finished
         self._other_error: OSError | None = None
 
     @classmethod
@@ -238,7 +238,7 @@ class RunFolder:
 
     def append_events(self, events: Sequence[BoardEvent]) -> None:
         """Appends a batch of decoded events. Duplicates are allowed, since readers drop them."""
-        self._event_writer.append(events)
+        self._event_writer.append(list(map(mask_event, events)) if self.passwords else events)
 
     def flush(self) -> None:
         """Waits until all appended events have been passed to the operating system."""

@@ -59,7 +59,7 @@ class RunRow:
     faults: Sequence[Mapping[str, Any]] = ()  # the lines of its faults.csv
     lower_medians: Mapping[str, tuple[float, bool]] = field(default_factory=dict)  # see stored_metrics.py
     earlier_summaries: Mapping[str, Sequence[Any]] | None = None  # the same; None if `metrics` has those
-    read_files: Mapping[str, str] = field(default_factory=dict)  # path -> hash, of what the user's check has read
+    read_files: Mapping[str, str] = field(default_factory=dict)  # path -> hash, of what the user's code has read
     slow_tails: Mapping[str, float] = field(default_factory=dict)  # those that `metrics` lacks, for comparisons
 
 

@@ -32,6 +32,10 @@ class RunPart(SubjectPart):
         """The class that carries out the run. run_campaign: `runner.run`, for a run that consists of further runs."""
         return RunSession
 
+    def list_passwords(self) -> set[str]:
+        """Those that the user's files state. The run keeps them out of its folder."""
+        return set()
+
     def copy_program(self, rig: Rig) -> StoreProgram | None:
         """If the plan has only a path for what the boards will run, reads that, and returns how to store it."""
         return None

@@ -27,12 +27,14 @@ from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
 from ..history.documents import read_manifest
 from ..history.folder import RunFolder
+from ..history.passwords import mask_while_recording
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
 from . import resuming
 from .healing import heal_killed_runs
 from .identity import describe_identity
 from .judging import RunInterrupted, RunResult, check_and_write_report, judge_and_report, judge_if_broken_off
+from .known_passwords import list_known_passwords
 from .last_run import IDENTITY_KEY, LastRun, find_last_run
 from .planning import PlannedRun, RunRequest, plan_run
 from .repeating import repeat_run
@@ -203,7 +205,7 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
     If the run breaks off and can be resumed, the error says how.
     """
     use, awaits_resume = planned.rig.use, planned.request.resume and not resuming.is_script(planned.plan)
-    folder.passwords.add((planned.rig.wifi or {}).get("password") or "")
+    folder.passwords |= list_known_passwords(planned)
     record = FolderRecord(
         folder,
         has_lasting_faults=use is not None or not planned.rig.place.creates_boards,
@@ -214,7 +216,11 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
         path, plan = str(folder.path.absolute()), planned.plan
         use.run = {"folder": path, "campaign": plan.campaign, "seed": plan.seed, "awaits_resume": awaits_resume}
     try:
-        with resuming.hold_folder(folder.path) if use is not None else nullcontext(), _report_disk_error(folder.path):
+        with (
+            resuming.hold_folder(folder.path) if use is not None else nullcontext(),
+            _report_disk_error(folder.path),
+            mask_while_recording(folder.passwords),
+        ):
             yield record
     except (RigError, KeyboardInterrupt) as error:
         is_own_use = planned.request.rig.use is None

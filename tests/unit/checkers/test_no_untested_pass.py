@@ -2,13 +2,16 @@
 
 import json
 import random
+import sys
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from brownout import UsageError, load_campaign, load_rig, plan, simulate
+from brownout.checkers import run_checks
 from brownout.cli import main
 from brownout.config.campaign.fit import fit_campaign_to_rig
+from brownout.protocols.programs.processes import stop_all_processes
 from brownout.verdicts import check_history
 from sim_runner import SIM_RIG, find_check, parse_campaign_text
 
@@ -92,6 +95,14 @@ def test_deletions_are_unknown_after_a_loss_that_nobody_planned():
     assert [check["verdict"] for check in document["checks"] if check["name"] == "deletions"] == ["unknown"]
 
 
+@pytest.mark.long
+def test_sound_boards_cannot_free_deleted_keys_without_a_lost_board(monkeypatch):
+    """So `deletions` cannot be tested on the boards that are left."""
+    monkeypatch.setattr("brownout.execution.examination.ClosingExamination.sync_lap_s", 1.0)
+    failures = simulate_small_store(LOSS).history.manifest["examination"]["failures"]
+    assert [failure["must"] for failure in failures] == ["free the room of deleted keys"]
+
+
 @pytest.mark.rest
 def test_kind_of_fault_that_a_short_run_cuts_off_makes_it_unknown(capsys):
     assert main(["run", "demo", "--rig", "sim", "--seed", "1", "--for", "6s"]) == 3
@@ -121,3 +132,42 @@ def test_study_runs_again_when_a_file_of_its_check_has_changed(reading, tmp_path
     for limit, exit_code in ((100, 0), (1, 1)):
         Path("limit.py").write_text(f"LIMIT = {limit}")
         assert main(["sweep", "c.toml", "--rig", "sim", "--seeds", "1-1", "--jobs", "1"]) == exit_code
+
+
+def write_program(edit, keys=""):
+    """edit: (old, new), for the source of the registers that `new protocol` writes."""
+    assert main(["new", "protocol", "store", "--language", "python"]) == 0
+    (source,) = Path("store").glob("*.py")
+    assert edit[0] in source.read_text()
+    source.write_text(source.read_text().replace(*edit))
+    campaign = 'campaign = { name = "c", duration_s = 30, voters = 3 }\nworkload = { model = "register" }\n'
+    Path("store/c.toml").write_text(f"{campaign}[program]\nrun = {json.dumps([sys.executable, source.name])}\n{keys}")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("keys", ["", "only_leader_answers = true\n"])
+def test_board_of_a_program_that_ignores_clients_is_named(keys):
+    write_program(("        begin(given)", "        me == 'b2' or begin(given)"), keys)
+    history = simulate(plan(load_campaign("store/c.toml"), SIM_RIG, 1), SIM_RIG, checked=False).history
+    details = [check.detail for check in run_checks(history) if check.name == "answers"]
+    assert [detail.startswith("b2 answered none") for detail in details] == ([] if keys else [True])
+
+
+@pytest.mark.long
+def test_study_runs_again_only_when_a_file_that_its_program_reads_has_changed():
+    reading = "LIMIT = int(open('data/limit').read())\nprint('up', file=open('log', 'a'))\nfor line in sys.stdin:\n"
+    write_program(("for line in sys.stdin:\n", reading + "    assert LIMIT\n"))
+    Path("store/data").mkdir()
+
+    def sweep(limit, notes):
+        """Returns its exit code, and how often the program has been started so far."""
+        Path("store/data/limit").write_text(limit)
+        Path("store/notes").write_text(notes)
+        exit_code = main(["sweep", "store/c.toml", "--set", "campaign.duration_s=2", "--seeds", "1-2", "--jobs", "1"])
+        stop_all_processes()
+        return exit_code, Path("store/log").read_text().count("up")
+
+    first = sweep("1", "first")
+    assert first[0] == 0
+    assert sweep("1", "second") == first or sys.platform != "linux"
+    assert sweep("0", "second")[0] != 0

@@ -83,11 +83,11 @@ def test_check_may_require_that_a_helper_fails(tmp_path):
     [
         ("falls(run, 'peak_level')", "unknown", "peak_seen"),
         ("run.boards and run.acknowledged(['bumps'])", "unknown", "bump"),
-        ("falls(run, 'peak_sen') + falls(run)", "valid", "peak_seen"),
+        ("falls(run, 'peak_sen') + falls(run)", "unknown", "peak_seen"),
         ("run.of('safe_mode')", "valid", ""),
     ],
 )
-def test_undeclared_name_draws_a_warning(result, verdict, nearest, tmp_path):
+def test_check_that_asks_for_an_undeclared_name_is_unknown(result, verdict, nearest, tmp_path):
     document = check_history(run_on_sim(write_peak(tmp_path, f"{HEAD}{CHECK}return {result}")).history)
     assert document["verdict"] == verdict
     assert [note.split("`")[-2] for note in document.get("notes", ())] == nearest.split()

@@ -14,6 +14,7 @@ import duckdb
 import pytest
 from all_commands import build_arguments, find_parameter, list_commands, make_run, write_inputs
 from brownout.cli import main
+from brownout.history.password_search import find_passwords
 from brownout.history.passwords import is_masked_copy, mask_project_file
 from brownout.history.stored_program import read_stored_program
 
@@ -43,6 +44,14 @@ def find_marks(paths, scratch):
     return [name for name, data in files if MARK.encode() in data]
 
 
+def add_tokens(project):
+    """The program prints them, but gives them neither to its radio nor to a broker."""
+    with (project / "secrets.py").open("a") as file:
+        file.write(f"BOT_TOKEN = '{MARK}:0123456789'\n")
+    printing = f"print('GET /bot' + secrets.BOT_TOKEN, 'mar'.upper() + '{MARK[3:]}-of-the-environment')\n"
+    (project / "main.py").write_text((project / "main.py").read_text().replace("radio =", printing + "radio =", 1))
+
+
 def list_calls(run):
     """Each command that takes a run, in each of its formats."""
     for name, command in list_commands().items():
@@ -63,6 +72,8 @@ def test_no_command_passes_on_a_secret(tmp_path, monkeypatch, capsys):
     write_inputs(folder, password=f"{MARK}-wifi")
     for name in (".env", "deploy_key.pem"):
         (folder / "sensor" / name).write_text(f"{MARK}-{name}")
+    add_tokens(folder / "sensor")
+    monkeypatch.setenv("BROWNOUT_WIFI_PASSWORD", f"{MARK}-of-the-environment")
     run = make_run(folder, "sensor.toml")
     monkeypatch.chdir(folder)
     assert {Path(name).name for name in read_stored_program(run)} == {"main.py", "secrets.py", "greeting.txt"}
@@ -104,3 +115,43 @@ def test_masked_module_runs_and_counts_as_unchanged(seed):
     assert set(names["KEY"]) == {"*"}
     assert is_masked_copy(masked, source)
     assert not is_masked_copy(masked, source.replace(b"2 * 3", b"2 + 3"))
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.long
+def test_bundle_masks_what_an_earlier_release_has_kept(tmp_path, monkeypatch):
+    write_inputs(tmp_path, password=f"{MARK}-wifi")
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr("brownout.history.passwords._list_spellings", lambda _passwords: [])
+        run = make_run(tmp_path, "sensor.toml")
+    monkeypatch.chdir(tmp_path)
+    files = [path for path in run.rglob("*") if path.is_file()]
+    marked = find_marks(files, tmp_path / "scratch")
+    assert {".log", ".parquet", ".py"} <= {Path(name).suffix for name in marked}
+
+    assert main(["bundle", str(run), "--out", "run.tar.gz"]) == 0
+    (bundle,) = Path().glob("*run.tar.gz")
+    assert find_marks([bundle], tmp_path / "scratch") == []
+    assert find_marks(files, tmp_path / "scratch") == marked, "the run itself stays as it is"
+    with tarfile.open(bundle) as archive:
+        archive.extractall("unpacked", **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
+    assert main(["check", *map(str, Path("unpacked").iterdir())]) == main(["check", str(run)]) == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("secrets.py", "TOKEN = {!r}"),
+        ("secrets.py", "secrets = {{'ssid': 'attic-net', 'aio_key': {!r}}}"),
+        ("lib/config.py", "WIFI_PASS: str = const({!r})\nKEY = 'temperature'\nPASSWORD_FILE = 'wifi.txt'"),
+        ("main.py", "config['wifi_pw'] = {!r}\ntoken = 'NUMBER'\ncompass = 'north-east'\npassword = entered"),
+        ("main.py", "radio.connect('attic-net', {!r})\nlink.connect(('broker', 1883))"),
+        ("main.py", "MQTTClient('sensor', user='someone', password=b{!r})"),
+        ("config.json", '{{"apiKey": "{}", "key": "counter", "password": "password"}}'),
+        (".env", "SSID=attic-net\r\nexport API_TOKEN={}\r\n"),
+        ("device.key", "-----BEGIN EC PRIVATE KEY-----\n{}\n-----END EC PRIVATE KEY-----"),
+    ],
+)
+def test_passwords_are_found_and_ordinary_settings_are_not(name, text):
+    password = "".join(random.Random(text).choices(string.ascii_letters, k=10))
+    assert find_passwords({name: text.format(password).encode()}) == {password}

@@ -186,3 +186,11 @@ def test_unchanged_firmware_that_does_not_come_back_fails_without_an_assertion(t
         Lab(write_sensor(tmp_path, program), out=tmp_path) as lab,
     ):
         lab.power.cycle("b1")
+
+
+@pytest.mark.needs("micropython")
+def test_unchanged_firmware_without_a_fault_has_no_recovery_to_test(tmp_path):
+    with Lab(write_sensor(tmp_path), out=tmp_path) as lab:
+        lab.sleep(3)
+    checks = {check["name"]: check for check in lab.result.document["checks"]}
+    assert [checks[name]["tested"] for name in ("faults", "comes back", "remembers", "works alone")] == [False] * 4

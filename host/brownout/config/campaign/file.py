@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -284,6 +285,10 @@ class CampaignPart(SubjectPart):
     def for_study(self, campaign: Campaign) -> Campaign:
         """The campaign as a study runs it."""
         return campaign
+
+    def watch_data_files(self) -> AbstractContextManager[set[Path] | None]:
+        """Yields a set that gets the further files that its code reads within the block; None if nobody can tell."""
+        return nullcontext(set())
 
     def list_study_warnings(self) -> list[str]:
         """What the user should know before a study's first run."""

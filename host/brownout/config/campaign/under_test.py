@@ -151,6 +151,7 @@ class UnderTest:
     own_networks: tuple[str, ...] = ()
     calls_every_s: Mapping[str, float] = field(default_factory=dict)
     web_answer: str = ""
+    suggested_topics: tuple[str, ...] = ()
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -159,7 +160,7 @@ class UnderTest:
         boards = {name: BoardOverrides.from_json(overrides) for name, overrides in document.get("boards", {}).items()}
         records: dict[str, Any] = {key: StateSign.from_json(document[key]) for key in KEYS_BY_SIGN if document.get(key)}
         records["inputs"] = tuple(map(BoardInput.from_json, document.get("inputs", ())))
-        records["own_networks"] = tuple(document.get("own_networks", ()))
+        records |= {key: tuple(document.get(key, ())) for key in ("own_networks", "suggested_topics")}
         records["ask"] = None if ask is None else PeriodicRequest(**ask)
         return cls(**{**document, **health_checks, **records, "boards": boards})
 
@@ -357,6 +358,9 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         " own broker", None),
     "key": Key(PEM_FILE, "the private key (PEM) for `certificate`; give both or neither", None),
     "ask": Key(TABLE, "a repeated [test message](#under_testask)", None),
+    "suggested_topics": Key(TEXTS,
+        "the topics that `brownout new outage` has chosen for commands to virtual boards. A run that would send a"
+        " command on one of them to a real device is refused; to allow it, delete the topic here", None),
     "writes_within_s": Key(seconds_in(0.1, 3600),
         "if the write that `cut_mid_write` aims at does not come, the fault waits this long for any write, and then "
         "cuts the power anyway",

@@ -23,6 +23,7 @@ from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, en
 
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
+from ...history.passwords import mask_line
 from ...util.serial_path import control_line_states
 from .bridge import BoardBridge
 from .outbox import Outbox
@@ -351,7 +352,7 @@ class Cable:
         self.end_line()
 
     def _emit_lines(self, lines: list[str]) -> None:
-        for line in lines:
+        for line in map(mask_line, lines):
             self._write_log(line)
             if self.on_line is not None:
                 self.on_line(self.board, line)

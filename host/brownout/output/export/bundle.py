@@ -29,6 +29,7 @@ from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_pro
 from ...history.upgrade import RECORDED_RIG_FILE_KEY
 from ...util.outputs import open_output
 from .bundled_project import PROJECT_FOLDER, BundledProject, is_inside, list_own_folders
+from .stored_passwords import mask_run_file, select_shown_passwords
 
 SUFFIX = ".tar.gz"
 README_TEMPLATE = """The run {run}, of brownout. In the folder where you have unpacked it:
@@ -95,18 +96,19 @@ def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[t
         "README.txt",
         *([UNPACKED_FOLDER, PROJECT_FOLDER] if project.files else []),
     }
-    faults_checksum = ""
-    for path in sorted(folder.rglob("*")):
-        name = path.relative_to(folder).as_posix()
-        if not path.is_file() or not is_inside(path, folder) or name.partition("/")[0] in skipped_names:
-            continue
-        data = path.read_bytes()
+    paths = [path for path in sorted(folder.rglob("*")) if path.relative_to(folder).parts[0] not in skipped_names]
+    paths = [path for path in paths if path.is_file() and is_inside(path, folder)]
+    passwords = select_shown_passwords(paths, project.passwords)
+    new_checksums: dict[str, str] = {}
+    for path in paths:
+        name, data = path.relative_to(folder).as_posix(), mask_run_file(path, passwords)
         if name in FILES_WITH_PATHS or path.suffix == ".log":
             data = folder_pattern.sub(b"", data)
-        if name == FAULTS:
-            faults_checksum = f"{zlib.crc32(data):08x}"
-        elif name == MANIFEST and FAULTS in checksums:  # FAULTS sorts first, so its new checksum is known
-            data = data.replace(checksums[FAULTS].encode(), faults_checksum.encode())
+        if name in (integrity.EVENTS, FAULTS) and name in checksums:
+            new_checksums[checksums[name]] = f"{zlib.crc32(data):08x}"
+        elif name == MANIFEST:  # those two sort before it, so their new checksums are known
+            for old_checksum, checksum in new_checksums.items():
+                data = data.replace(old_checksum.encode(), checksum.encode())
         elif name == PROGRAM_ARCHIVE:
             data = pack_program(project.select(read_stored_program(folder)))
         elif name == CAMPAIGN_COPY:

@@ -10,9 +10,11 @@ from pathlib import Path
 from ...config.campaign.under_test import UnderTest
 from ...history.documents import read_manifest, read_plan
 from ...history.folder import TRIALS_FOLDER
+from ...history.passwords import mask_project_file
 from ...history.runs import list_run_folders
 from ...history.stored_program import OPENED_FILES_KEY, PROGRAM_ARCHIVE, read_stored_program
 from ...util.toml_writer import format_toml_string
+from .stored_passwords import list_known_passwords
 
 PROJECT_FOLDER = "project"  # in the bundle; its receiver may edit it
 START_FILES = ("boot.py", "main.py")
@@ -35,6 +37,7 @@ class BundledProject:
     files: by their names in the run's copy; none if the run has kept no project.
     left_out: the names, within their projects, of the files that no board has used.
     knows_use: false if the run has not recorded which files those are, so that all are included.
+    passwords: those that the bundle masks, which only a run of an earlier release still holds.
     """
 
     def __init__(self, run: Path, *, all_files: bool) -> None:
@@ -43,6 +46,8 @@ class BundledProject:
         for folder in folders:
             if is_inside(folder / PROGRAM_ARCHIVE, folder):
                 stored_files |= read_stored_program(folder)
+        self.passwords = list_known_passwords(run, stored_files)
+        stored_files = {name: mask_project_file(name, data, self.passwords) for name, data in stored_files.items()}
         self._under_test = UnderTest.from_json(read_plan(run)["under_test"]) if stored_files else None
 
         used_names = self._list_used_names(folders)
@@ -70,7 +75,11 @@ class BundledProject:
         return sorted({_locate(name)[1] for name in self.files})
 
     def select(self, stored_files: Mapping[str, bytes]) -> dict[str, bytes]:
-        return {name: data for name, data in stored_files.items() if name in self.files}
+        return {
+            name: mask_project_file(name, data, self.passwords)
+            for name, data in stored_files.items()
+            if name in self.files
+        }
 
     def adapt_campaign(self, text: str, depth: int) -> str:
         """Has a campaign that Brownout wrote name the bundle's copy. depth: how many folders below the top it lies."""

@@ -87,6 +87,8 @@ class Program:
     store_bytes: int = declare(integer_in(1, MAX_STORE_BYTES),
         "for `lines`: how much data each board may keep across power cuts",
         DEFAULT_STORE_BYTES)
+    only_leader_answers: bool = declare(BOOLEAN,
+        "if true, boards other than the leader may ignore clients, which otherwise fails the check `answers`", False)
     # fmt: on
 
     @cached_property

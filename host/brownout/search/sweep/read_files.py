@@ -1,4 +1,4 @@
-"""Notes the files that a user's check reads or imports, so that a study knows when a result has gone out of date."""
+"""Notes the files that a user's check or program reads, so that a study knows when a result has gone out of date."""
 
 from __future__ import annotations
 
@@ -13,16 +13,42 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+from ...config.campaign.file import Campaign, CampaignPart
 from ...protocols.check_module import INSTALLED_FOLDERS, OWN_MODULES_NAME
+from ...protocols.programs.processes import stop_all_processes
 
 PACKAGE_FOLDER = str(Path(__file__).parents[2])
 IGNORED_FOLDERS = (*INSTALLED_FOLDERS, PACKAGE_FOLDER, "/proc/", "/sys/", "/dev/")
 # A check may keep what it has read for later runs of the process, so its files are remembered for as long.
 _paths_by_check: dict[str, set[str]] = {}
+# Likewise a program's processes serve one simulated run after another. Program -> the hashes of what they have read.
+_hashes_by_program: dict[object, dict[str, str]] = {}
+UNWATCHED = {"": "unwatched"}  # no file has this hash, so a result with it is never used again
 
 
 @contextmanager
-def watch_check_file(file: str | None, study_folder: Path | None) -> Iterator[dict[str, str]]:
+def watch_read_files(campaign: Campaign, study_folder: Path | None) -> Iterator[dict[str, str]]:
+    """Yields a dictionary that gets, at the end of the block, the hash of each file that the user's code has read."""
+    known_hashes = _hashes_by_program.get(campaign.program)
+    if campaign.program and (known_hashes is None or FileChanges().has_any_changed(known_hashes)):
+        stop_all_processes()  # they may hold data that they have read unwatched, or that has changed since
+        known_hashes = None
+    with (
+        _watch_check_file(campaign.checker, study_folder) as hashes,
+        CampaignPart.of(campaign.subject).watch_data_files() as paths,
+    ):
+        yield hashes
+    if paths is None:
+        hashes |= UNWATCHED
+    elif campaign.program:
+        paths.discard(Path(campaign.source).resolve())  # a study compares its settings, not its text
+        new_hashes = {path: hash_file(path) for path in map(str, paths)}
+        _hashes_by_program[campaign.program] = (known_hashes or {}) | new_hashes
+        hashes |= _hashes_by_program[campaign.program]
+
+
+@contextmanager
+def _watch_check_file(file: str | None, study_folder: Path | None) -> Iterator[dict[str, str]]:
     """Yields a dictionary that gets, at the end of the block, the hash of each file that this check has read."""
     hashes: dict[str, str] = {}
     if file is None:

@@ -61,7 +61,7 @@ from ...util.operating_system import count_usable_cores
 from ...verdicts.degradation import check_degradation, is_degradation_checked
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
-from .read_files import FileChanges, watch_check_file
+from .read_files import FileChanges, watch_read_files
 
 MAX_FAILURES_IN_A_ROW = 3  # then the rig is taken to be broken
 # For the share of a study's time that each run takes.
@@ -97,10 +97,10 @@ class Measurement(NamedTuple):
 def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
     """Seed by seed, each with the cells in a shuffled order, so that boards that drift favour no cell.
 
-    First it forgets the results for which the check has read a file that has changed since.
+    First it forgets the results for which the check or the program has read a file that has changed since.
     """
     cells, changes = list({cell.fingerprint: cell for cell in study.cells}.values()), FileChanges()
-    for cell in (cell for cell in cells if cell.campaign.checker):
+    for cell in (cell for cell in cells if cell.campaign.checker or cell.campaign.program):
         for row in store.read_rows(cell.fingerprint, study.seeds):
             if changes.has_any_changed(row.read_files):
                 store.remove_row(cell.fingerprint, row.seed)
@@ -235,7 +235,7 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
     with (
         _simulator_lock,
         raise_gc_threshold(GC_OBJECTS_PER_BOARD * run.cell.campaign.boards),
-        watch_check_file(run.cell.campaign.checker, folder) as read_files,
+        watch_read_files(run.cell.campaign, folder) as read_files,
     ):
         try:
             history, tally = simulate_and_count(run.cell.plan_run(run.seed), run.cell.rig)
@@ -304,7 +304,7 @@ def _run_into_folder(run: StudyRun, folder: Path, *, force: bool, trust_switches
     if (run_folder / MANIFEST).exists() and not cell.is_simulated:
         runner.heal_killed_runs(run_folder)
     shutil.rmtree(run_folder, ignore_errors=True)
-    with watch_check_file(cell.campaign.checker, folder) as read_files:
+    with watch_read_files(cell.campaign, folder) as read_files:
         result = runner.run(
             cell.campaign, cell.rig, run.seed, run_folder.parent, name=run.folder_name, firmware=cell.firmware,
             force=force, trust_switches=trust_switches,

@@ -14,6 +14,7 @@ from ...contracts import Progress
 from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ...history.documents import read_manifest
 from ...history.folder import RunFolder, load_history
+from ...history.password_search import find_passwords
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart, StoreProgram
 from .checks.missed_calls import INTERVALS_KEY
@@ -34,6 +35,9 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         if self.under_test.by_kind:
             return partial(TrialsSession, split_into_trials(campaign), run_campaign)
         return OutageSession
+
+    def list_passwords(self) -> set[str]:
+        return find_passwords(ProjectCopy(self.under_test).files) if self.under_test.program else set()
 
     def copy_program(self, rig: Rig) -> StoreProgram | None:
         return ProjectCopy(self.under_test).store if runs_projects(rig) else None

@@ -1,6 +1,6 @@
 """Lists the code that a program may import from its folder, so that a study notices when it changes.
 
-Data files are left out, because a program may write them while it runs. Must not read the files' contents.
+Data files are left out; data_files.py finds those that a program reads. Must not read the files' contents.
 """
 
 from __future__ import annotations
@@ -23,17 +23,19 @@ MAX_ENTRIES = 2000  # code files and folders; the list is made again after every
 
 class CodeFiles(NamedTuple):
     paths: list[Path]
-    has_subfolders: bool  # False if there is too much below the folder to look at
+    folders: list[Path]  # the folder and its subfolders; none if there is too much below it to look at
 
 
 def list_code_files(folder: Path) -> CodeFiles:
     paths: list[Path] = []
-    for folder_count, (parent, subfolders, names) in enumerate(os.walk(folder), 1):
+    folders: list[Path] = []
+    for parent, subfolders, names in os.walk(folder):
+        folders.append(Path(parent))
         paths += [Path(parent, name) for name in sorted(names) if name.endswith(CODE_SUFFIXES) or name in LOCK_FILES]
         subfolders[:] = sorted(name for name in subfolders if not _is_generated(Path(parent, name)))
-        if folder_count + len(paths) > MAX_ENTRIES:
-            return CodeFiles([path for path in paths if path.parent == folder], has_subfolders=False)
-    return CodeFiles(paths, has_subfolders=True)
+        if len(folders) + len(paths) > MAX_ENTRIES:
+            return CodeFiles([path for path in paths if path.parent == folder], [])
+    return CodeFiles(paths, folders)
 
 
 def _is_generated(folder: Path) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Mapping
+from contextlib import AbstractContextManager
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -21,6 +22,7 @@ from ...subject_table import Subject
 from ...util.toml_reader import TomlTable
 from ...util.toml_writer import format_table
 from .code_files import list_code_files
+from .data_files import watch_data_files
 
 # A program that speaks JSON lines is told the time, by a number that never wraps.
 LINES_FAULTS = tuple(kind for kind in kinds.KINDS if kind != kinds.UPTIME)
@@ -64,6 +66,7 @@ class Programs(Subject, CampaignPart, PlanPart):
 
     def format_table(self) -> str:
         values = {**asdict(self.program), "operations": self.program.operations or None}
+        values["only_leader_answers"] = self.program.only_leader_answers or None
         return format_table("[program]", values)
 
     def with_paths_from(self, campaign: Campaign, folder: Path) -> Campaign:
@@ -81,12 +84,15 @@ class Programs(Subject, CampaignPart, PlanPart):
         arguments = (folder / argument for argument in self.program.run[1:])
         return [Path(self.program.executable or ""), *arguments, *list_code_files(folder).paths]
 
+    def watch_data_files(self) -> AbstractContextManager[set[Path] | None]:
+        return watch_data_files(Path(self.program.folder))
+
     def list_study_warnings(self) -> list[str]:
-        if list_code_files(Path(self.program.folder)).has_subfolders:
+        if list_code_files(Path(self.program.folder)).folders:
             return []
         return [
-            f"{self.program.folder} holds too much to watch, so a change to code in its subfolders will not repeat the"
-            " runs; give the program a folder of its own"
+            f"{self.program.folder} holds too much to watch, so every `sweep` starts its study anew;"
+            " give the program a folder of its own"
         ]
 
     def fault_support(self, rig: Rig) -> Mapping[str, Support]:

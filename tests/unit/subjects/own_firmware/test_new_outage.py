@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +16,10 @@ from brownout.config.campaign.planner import plan
 from brownout.config.campaign.under_test import UnderTest
 from brownout.config.rig.file import Rig
 from brownout.errors import RigError, UsageError
+from brownout.subjects.own_firmware.campaign_file import format_under_test
+from brownout.subjects.own_firmware.lab import require_rig_support
 from brownout.subjects.own_firmware.wizard import wizard
+from brownout.subjects.own_firmware.wizard.command_topics import add_requests
 from brownout.subjects.own_firmware.wizard.listening import ObservedMqttClient, OutputCapture, TimedTexts
 from brownout.subjects.own_firmware.wizard.suggestions import build_suggestions
 
@@ -224,3 +228,22 @@ def test_local_work_is_named_by_the_user_or_seen_without_a_network(offline_lines
     interview = wizard.interview_user(capture, wizard.PatternOptions(alone=option), lambda *question: question[-1])
     assert interview.under_test.alone == (expected and ("line", expected))
     assert (interview.possible_local_work is None) == bool(expected)
+
+
+@pytest.mark.parametrize(("is_imitated", "answer"), [(True, ""), (True, "heater/ping"), (False, "1")])
+def test_real_boards_get_commands_only_on_topics_that_the_user_has_named(is_imitated, answer, tmp_path):
+    client = ObservedMqttClient("", ["heater"], subscriptions=["heater/target/set"])
+    capture = OutputCapture({"b1": repeated_lines("alive")}, {"heater": client}, is_imitated=is_imitated)
+
+    def prompt(question, _choices, default):
+        if "retained" in question:
+            return "none"
+        return answer if answer and "test messages" in question else default
+
+    under_test, _command = add_requests(UnderTest(("line", "alive")), {"b1": client}, prompt, capture)
+    rig = make_desk_rig(tmp_path, 'model = "pico-w"')
+    text = '[campaign]\nname = "c"\nduration_s = 5\nboards = 1\n' + format_under_test(under_test)
+    (tmp_path / "c.toml").write_text(text)
+    run_plan = plan(fit_campaign_to_rig(load_campaign(str(tmp_path / "c.toml")), rig)[0], rig, 1)
+    with nullcontext() if answer else pytest.raises(UsageError, match=r"commands on \S+/target/set.*suggested"):
+        require_rig_support(run_plan, rig, trust_switches=True)

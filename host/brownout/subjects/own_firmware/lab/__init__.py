@@ -38,6 +38,8 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
             raise UsageError("emulated chips have no network: `works` in [under_test] must be a console line")
         return
     runs_project = runs_projects(rig)
+    if not runs_project:
+        _require_named_topics(plan, plan.under_test)
     _require_possible_faults(plan, runs_project=runs_project)
     if plan.under_test.certificate and isinstance(rig.place, BenchSpec):
         raise UsageError(
@@ -52,6 +54,18 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
             )
         for program in plan.under_test.all_programs:
             find_start(Path(program))
+
+
+def _require_named_topics(plan: Plan, under_test: UnderTest) -> None:
+    """A command may work a heater or a valve, so a real device gets none on a topic that Brownout has chosen."""
+    topics = [fault.parameters["topic"] for fault in plan.faults if fault.kind == "retained_command"]
+    topics += [under_test.ask.topic] if under_test.ask else []
+    for topic in (topic for topic in topics if topic in under_test.suggested_topics):
+        raise UsageError(
+            f"this campaign sends commands on {topic}, a topic that `brownout new outage` chose for virtual boards."
+            " If they are safe for your real device, delete it from `suggested_topics` in [under_test]; otherwise"
+            " delete the `ask` and the `retained_command` faults that use it"
+        )
 
 
 def _require_possible_faults(plan: Plan, *, runs_project: bool) -> None:

@@ -17,6 +17,7 @@ from ....config.campaign.under_test import UnderTest
 from ....config.rig.file import Rig
 from ....contracts import Progress, Support
 from ....execution.faults.testbed import FaultGroups
+from ....history.passwords import mask_line
 from ....history.types import BoardEvent
 from ....labs.healing import RigHealer
 from ....labs.simulated import SimSpec
@@ -166,6 +167,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         return self._stack.enter_context(path.open("w", encoding="utf-8"))
 
     def _on_console_line(self, board: str, log: TextIO | None, line: str) -> None:
+        line = mask_line(line)
         if log is not None:
             log.write(f"{self.now_ns() / 1e9:.6f} {line}\n")
         self.observer.on_console_line(board, line)

@@ -1,0 +1,25 @@
+"""Collects the passwords that are known before a run begins, so that its record never holds them."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from pathlib import Path
+
+from ..history.password_search import list_environment_passwords
+from ..labs.bench import BenchSpec
+from .planning import PlannedRun
+
+
+def list_known_passwords(planned: PlannedRun) -> set[str]:
+    """Those of the rig, of the environment, and of the user's project."""
+    rig = planned.rig
+    passwords = {
+        (rig.wifi or {}).get("password") or "",
+        *list_environment_passwords(),
+        *planned.subject.list_passwords(),
+    }
+    if isinstance(rig.place, BenchSpec):
+        with suppress(OSError, ValueError, TypeError):  # the lab says what is wrong with that file
+            passwords.update(map(str, dict(json.loads(Path(rig.place.broker.passwords).read_bytes())).values()))
+    return passwords - {""}
