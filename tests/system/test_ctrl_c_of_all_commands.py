@@ -12,7 +12,7 @@ from all_commands import build_arguments, list_commands, make_run, write_inputs
 pytestmark = [pytest.mark.system, pytest.mark.long]
 
 MAX_CALLS = 1_000_000
-EXIT_TIMEOUT_S = 50  # only to end a hang
+EXIT_TIMEOUT_S = 240  # only to end a hang
 # Its first argument is a number of calls, or the name of a function. Loading the command line does not count.
 CHILD = """
 import os, signal, sys

@@ -290,10 +290,6 @@ class CampaignPart(SubjectPart):
         """Yields a set that gets the further files that its code reads within the block; None if nobody can tell."""
         return nullcontext(set())
 
-    def list_study_warnings(self) -> list[str]:
-        """What the user should know before a study's first run."""
-        return []
-
 
 MAX_REPEAT = 100
 CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its boards.", {

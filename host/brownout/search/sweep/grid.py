@@ -32,6 +32,10 @@ from .theory import apply_formulas
 
 MAX_CELLS, MAX_RUNS = 1000, 100_000
 MEASURING_FOLDERS = ("checkers", "execution", "history", "labs/simulated", "measuring", "verdicts")
+TOO_MUCH_TO_WATCH = (
+    "the program's folder holds too much to watch for changes, so every `sweep` repeats all runs; give the program a"
+    " folder of its own"
+)
 
 
 @dataclass(frozen=True)
@@ -132,7 +136,8 @@ def list_study_warnings(study: Study) -> list[str]:
         warnings += list_ineffective_settings(cell.campaign, package, cell.rig, asks_micropython=is_new)
         tried_protocols.add(cell.campaign.protocols)
     for cell in study.cells:
-        warnings += CampaignPart.of(cell.campaign.subject).list_study_warnings()
+        with CampaignPart.of(cell.campaign.subject).watch_data_files() as paths:
+            warnings += [TOO_MUCH_TO_WATCH] if paths is None else []
     return list(dict.fromkeys(warnings))
 
 

@@ -87,14 +87,6 @@ class Programs(Subject, CampaignPart, PlanPart):
     def watch_data_files(self) -> AbstractContextManager[set[Path] | None]:
         return watch_data_files(Path(self.program.folder))
 
-    def list_study_warnings(self) -> list[str]:
-        if list_code_files(Path(self.program.folder)).folders:
-            return []
-        return [
-            f"{self.program.folder} holds too much to watch, so every `sweep` starts its study anew;"
-            " give the program a folder of its own"
-        ]
-
     def fault_support(self, rig: Rig) -> Mapping[str, Support]:
         allowed = MAELSTROM_FAULTS if self._is_maelstrom else LINES_FAULTS
         return {kind: support if kind in allowed else Support.ABSENT for kind, support in rig.support.items()}
