@@ -93,7 +93,7 @@ EFFECTS = {
     "holds": LineSpec(
         ("version", "writer"),
         '{"holds":"k1","version":3}',
-        "Says that the board now has this update, for exact [convergence figures](../concepts/convergence.md). "
+        "Says that the board now has this update, for exact [convergence metrics](../concepts/convergence.md). "
         "`version` is 1 by default, and `writer` breaks ties. After a boot, repeat it for what you had stored.",
     ),
     "observe": LineSpec(
