@@ -736,7 +736,7 @@ def metrics_page() -> str:
         "`operation_NAME_ms` and `spread_ms` also have 90th and 99th percentiles, such as\n"
         "`operation_put_p99_ms`. If a run has fewer than 100 samples, the 99th percentile is the longest of them.\n"
         f"{', '.join(map(inline_code, mean_names))} also have means, such as `spread_mean_ms`.\n\n"
-        "A fault's figure is a sample only if it was [measured or cut short](../concepts/convergence.md#what-a-summary"
+        "A fault's metric is a sample only if it was [measured or cut short](../concepts/convergence.md#what-a-summary"
         "-covers).\n"
         "These metrics also exist for each [kind of fault](faults.md) that a run has, as the median over the faults\n"
         f"of that kind: {', '.join(map(inline_code, kind_names))}.\n"

@@ -206,8 +206,8 @@ class TestCPrograms:
         ("flags", "args", "expected_message"),
         [
             (["-DTIMES=0"], [], "wrote nothing to its flash"),
-            ([], ["--promised", "never"], "it promised nothing"),
-            ([], ["--found", "never"], "a start without any cut does not report what was promised"),
+            ([], ["--promised", "never"], "it acknowledged no value"),
+            ([], ["--found", "never"], "a start without any cut does not report what was acknowledged"),
             (["-DLACKING"], [], "not emulated: the interpolators"),
             ([], ["--lasts", "300ms"], "still writing after 0.3 s"),
         ],
@@ -251,7 +251,7 @@ class TestCPrograms:
         assert main(args) == 1
         output = capsys.readouterr().out
         assert len(output.splitlines()) < 24
-        assert re.search(r"the value was promised to be \d+, and is ", output)
+        assert re.search(r"the value was acknowledged as \d+, and is ", output)
         (rerun_command,) = set(re.findall(r"brownout (power-cuts .*) --cut [\d.]+$", output, re.MULTILINE))
         assert main([*args, "--cut", "4.1"]) == 1
         assert rerun_command.startswith("power-cuts setting.uf2 --promised")
@@ -337,7 +337,7 @@ class TestComparisonWithUncutBoots:
         program = build_keeper_program(tmp_path, "BARE", "COUNTS")
         result = search_power_cuts(program, 5.0)
         losing_cut = next(damaging_cut for damaging_cut in result.broken if damaging_cut.cut == "3.1")
-        assert re.fullmatch(r"number was promised to be 1, and is \d+", losing_cut.detail)
+        assert re.fullmatch(r"number was acknowledged as 1, and is \d+", losing_cut.detail)
         assert (losing_cut.operation, losing_cut.what, "second start" in losing_cut.told) == (3, DESTROYED, True)
         assert search_power_cuts(program, 5.0, only_path=((3, 1),)).broken == [losing_cut]
 
@@ -355,7 +355,7 @@ class TestComparisonWithUncutBoots:
         build_keeper_program(tmp_path, store, behaviour)
         assert main(["power-cuts", str(tmp_path / "keepers.elf")]) == 1
         output = capsys.readouterr().out
-        assert f"number was promised to be {expected_loss}\n         no power was cut" in output
+        assert f"number was acknowledged as {expected_loss}\n         no power was cut" in output
         assert output.count("invalid") == 1
 
     @pytest.mark.long
@@ -382,7 +382,7 @@ class TestComparisonWithUncutBoots:
         ("behaviour", "expected_message"),
         [
             ("SILENT", "it prints nothing, with or without a cut"),
-            ("ONCE", "no cut could have broken a promise"),
+            ("ONCE", "no cut could have lost an acknowledged value"),
             ("ASKED", "wrote nothing to its flash"),
         ],
     )

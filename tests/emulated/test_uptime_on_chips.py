@@ -49,7 +49,7 @@ def test_sound_image_is_valid(tmp_path: Path, fault: str) -> None:
     ("flags", "symptom"),
     [
         (["-DCOMPARES"], "b1 did not work from "),
-        (["-DRUSHES"], "signs of work within 0.5 s"),
+        (["-DRUSHES"], "health signals within 0.5 s"),
         (["-DHANGS", "-DWATCHDOG"], "b1 restarted"),
     ],
     ids=["waits", "rushes", "restarts"],

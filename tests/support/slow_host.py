@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-SLOW_HOST = re.compile(r"the (host|machine) was too slow|the host (stood still|was at a standstill)")
+SLOW_HOST = re.compile(r"the (host|machine) was too slow|the host (stalled|was at a standstill)")
 
 
 def findings_by_check(checks: Iterable[dict]) -> dict[str, list[str]]:

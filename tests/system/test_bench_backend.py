@@ -241,7 +241,7 @@ def test_set_aside_board_reports_user_and_reason(bench: NamespaceBench, tmp_path
     run_args = ("run", str(tmp_path / "liar.toml"), "--rig", str(rig_copy), "--seed", "1", "--out", str(tmp_path))
     refused_result = run_brownout(*run_args)
     assert refused_result.returncode == 2
-    assert "b4 is set aside by" in refused_result.stderr
+    assert "b4 is quarantined by" in refused_result.stderr
     assert "its hub lies" in refused_result.stderr
     rows = run_brownout("power", "state", "all", "--rig", str(rig_copy)).stdout.splitlines()
     assert [row.split()[:2] for row in rows] == [["b1", "on"], ["b2", "on"], ["b3", "on"]]

@@ -155,7 +155,7 @@ def test_desk_commands_explain_missing_prerequisites(ports_dir: Path, tmp_path: 
     assert "`brownout rig new` looks at the ports" in run_brownout(tmp_path, "rig", "discover", code=2).stderr
     for args in (("rig", "qualify"), ("power", "off", "b1", "--rig", "rig.toml")):
         assert "the boards have no power switch" in run_brownout(tmp_path, *args, code=2).stderr
-    assert "set aside" in run_brownout(tmp_path, "rig", "set-aside", "b1", "--why", "loose").stdout
+    assert "quarantined" in run_brownout(tmp_path, "rig", "set-aside", "b1", "--why", "loose").stdout
     assert run_brownout(tmp_path, "power", "state", "all", "--rig", "rig.toml").stdout == ""
     assert "back in use" in run_brownout(tmp_path, "rig", "take-back", "b1").stdout
     (tmp_path / "second.toml").write_text((tmp_path / "rig.toml").read_text())

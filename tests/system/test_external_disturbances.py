@@ -66,7 +66,7 @@ EXPECTED_MESSAGES = {
     "board stopped": "b2 was at a standstill from",
     "host stopped": "the host was at a standstill from",
     "lab stopped": "the lab was at a standstill from",
-    "all stopped": "the host was at a standstill from|this computer stood still for",
+    "all stopped": "the host was at a standstill from|this computer stalled for",
 }
 HARMLESS_ACTIONS = ("board killed", "recorder killed")  # the run may still show all that it is meant to
 QUICK_CASES = [(VOTING_CAMPAIGN, "broker killed"), (CUSTOM_FIRMWARE_CAMPAIGN, "host stopped")]

@@ -68,7 +68,7 @@ def test_hub_of_slow_bench_fails(tmp_path, action, misbehaviour, allowances, ver
         with CampaignProcess(home, text, "--rig", bench.rig.source, "--notify", notify) as campaign:
             if verdict == "unknown":  # the notice comes while the run is still going on
                 notices = home / "notices"
-                wait_until(lambda: notices.exists() and "set aside" in notices.read_text(), "a notice", 200.0)
+                wait_until(lambda: notices.exists() and "quarantined" in notices.read_text(), "a notice", 200.0)
                 assert campaign.process.poll() is None
             completed = campaign.wait_for_exit(300.0)
     document = json.loads((campaign.run_folder / "verdict.json").read_text())

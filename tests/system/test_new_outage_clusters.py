@@ -165,7 +165,7 @@ def test_press_that_ends_the_program_is_named(new_outage):
         RADIO + "while True: print('tick', 1 // Pin(5, Pin.IN)()), time.sleep(1)", RADIO + "radio.recv(-1)"
     )
     assert "ended when pin 5 of b1 was pressed: ZeroDivisionError" in result.stderr
-    assert "b2 showed no sign of work" not in result.stderr
+    assert "b2 showed no health signal" not in result.stderr
 
 
 @pytest.mark.long

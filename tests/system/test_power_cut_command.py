@@ -45,7 +45,7 @@ def test_finding_is_printed_saved_and_repeatable(capsys: OutputCapture) -> None:
     args = ["power-cuts", "--run", "sh careless.sh {folder}", "--start-with", "delivered", "--lasts", "60s"]
     assert main([*args, "--junit", "junit.xml"]) == 1
     output = capsys.readouterr().out
-    assert "invalid  stored data is destroyed: count was promised to be 4" in output
+    assert "invalid  stored data is destroyed: count was acknowledged as 4" in output
     assert re.fullmatch(r"INVALID  (\d+) of \1 states, from 2 writes.*, in [\d.]+ s", output.splitlines()[-1])
     assert all(Path(path).is_dir() for path in re.findall(r"that folder is saved as (.*)", output))
     assert "<failure" in Path("junit.xml").read_text()

@@ -45,7 +45,7 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
         assert [len(boots) for boots in truth.figures.run.boots.values()] == [3, 3, 3]
         assert faults["metrics"]["waited_s"] > 3
         assert len(truth.assert_restart_figures_agree()) >= 4
-        assert "the campaign stood still for" in faults["detail"]
+        assert "the campaign paused for" in faults["detail"]
         off_ns = sorted(entry["at_ns"] for entry in truth.power_changes if not entry["has_power"])
         apart_ms = faults["metrics"]["cuts_apart_ms"]["f01"]
         # Each board's cut is known only to within its own interval, which a busy machine widens.

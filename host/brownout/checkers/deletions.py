@@ -33,5 +33,5 @@ def check(run: Run) -> Check:
         detail = f"not tested, since the others keep deleted keys for the lost {join_names(sorted(run.lost_boards))}"
         findings.open(detail, remedy=BRING_BOARDS_BACK)
     if "failures" not in record or record["failures"]:
-        return findings.not_tested("the closing examination did not get that far")
+        return findings.not_tested("the final reads did not get that far")
     return findings.not_tested("the clients' keys may have filled the store")

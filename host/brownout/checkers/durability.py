@@ -71,7 +71,7 @@ def check(run: Run) -> Check:
     suffix = f"; {final_text}" if final_text else ""
     if lost_count:
         findings.metrics["lost_with_journals"] = lost_count
-        loss_text = f"{lost_count} were lost with every journal that had them, which the fault excuses"
+        loss_text = f"{lost_count} were lost with every journal that had them, which the fault explains"
         return findings.check(f"of {' and '.join(summaries)}, {loss_text}; no other is lost{suffix}")
     return findings.check(f"{' and '.join(summaries)} are all still there{suffix}")
 

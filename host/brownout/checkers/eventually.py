@@ -141,12 +141,12 @@ class EventualityJudge:
                 detail = f"`eventually` was not tested: no boards were left alone for {run.converge_ns / 1e9:g} s"
                 findings.open(detail, remedy="let the faults end, and the run go on to its end")
                 return replace(findings.check(""), demands={"`eventually`": False})
-            return findings.check("`eventually` held, in times that mishaps divided")
+            return findings.check("`eventually` held, in intervals that infrastructure failures divided")
         findings.measure(METRIC, max(times_s), "s")
-        stretches_text = format_count(tested_count, "stretch", "stretches")
-        summary = f"`eventually` held in {stretches_text}, after at most {max(times_s):.3f} s"
+        intervals_text = format_count(tested_count, "interval")
+        summary = f"`eventually` held in {intervals_text}, after at most {max(times_s):.3f} s"
         if short_count := len(stretches) - tested_count:
-            summary += f"; {short_count} more had less than {run.converge_ns / 1e9:g} s of calm"
+            summary += f"; {short_count} more had less than {run.converge_ns / 1e9:g} s without a fault"
         result = findings.check(summary)
         marks = {"more_than": True} if is_unfinished else {}
         return replace(result, measures={METRIC: {**result.measures[METRIC], **marks}})

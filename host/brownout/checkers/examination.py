@@ -31,7 +31,7 @@ def check(run: Run) -> Check:
     if run.lacks_quorum or (run.lost_boards and run.whole.lacks_quorum):
         return findings.not_tested("too many voters are gone for good")
     if "failures" not in record:
-        return findings.not_tested("the run ended before its closing examination was over")
+        return findings.not_tested("the run ended before its final reads were over")
     whole = run.whole
     _report_forgotten_state(whole, findings)
     operations = [one for one in whole.history.operations if one.purpose == CLOSING]

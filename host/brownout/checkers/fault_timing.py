@@ -33,7 +33,7 @@ def describe_fault_timing(timing: dict[str, Any]) -> str:
     if timing.get("paused_s"):
         clauses.append(f"the plan got {timing['paused_s']:g} s of pauses for slow switches and boots")
     if timing.get("waited_s", 0.0) >= MIN_NOTED_WAIT_S:
-        clauses.append(f"the campaign stood still for {timing['waited_s']:g} s until switches and boards were ready")
+        clauses.append(f"the campaign paused for {timing['waited_s']:g} s until switches and boards were ready")
     if apart := {fault: ms for fault, ms in timing.get("cuts_apart_ms", {}).items() if ms >= UNCERTAIN_FROM_MS}:
         widest = sorted(sorted(apart, key=apart.__getitem__)[-3:])
         clauses.append(

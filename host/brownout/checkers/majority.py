@@ -244,7 +244,7 @@ class ProgressChecker:
         return (
             f"{self._stall_words} {self._describe_span(from_ns, until_ns)}, although"
             f" {self._describe_quorum(members)} from {run.moment(start_ns)}; the limit is {self._bound_text}"
-            + (f", not counting {excused_s:.1f} s of mishaps" if excused_s else "")
+            + (f", not counting {excused_s:.1f} s of infrastructure failures" if excused_s else "")
         )
 
     def _may_have_ended_by(self, waiting: Sequence[Request], end_ns: int, until_ns: int) -> bool:
@@ -270,7 +270,7 @@ class ProgressChecker:
         if not returned_ns <= until_ns < returned_ns + run.progress_ns:
             return ""
         return (
-            f"the boards worked again with {join_names(absent)} back; if they do not promise to work without a board,"
+            f"the boards worked again with {join_names(absent)} back; if they need not work without a board,"
             ' set progress_needs = "all" in [checks]'
         )
 

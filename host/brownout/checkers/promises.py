@@ -100,7 +100,7 @@ def check(run: Run) -> Check:
     findings.count("answers_held", _check_answers_survive_reboot(run, findings) if run.has_log else 0)
     if not reboot_count:
         return findings.not_tested("no board restarted with its journal")
-    return findings.check(f"{format_count(reboot_count, 'reboot')}, no board forgot a promise that it had made")
+    return findings.check(f"{format_count(reboot_count, 'reboot')}, no board forgot what it had announced")
 
 
 def _check_journal_loss_explained(run: Run, boot: Boot, findings: Findings) -> None:

@@ -59,7 +59,8 @@ def check(run: Run) -> Check:
     _measure_host_load(run, findings)
     lost_count = _report_event_gaps(run, findings)
     gap_note = (
-        f"; {format_count(lost_count, 'event was', 'events were')} lost in mishaps, whose time is not judged"
+        f"; {format_count(lost_count, 'event was', 'events were')} lost in infrastructure failures,"
+        " whose time is not judged"
         if lost_count
         else ""
     )

@@ -92,6 +92,8 @@ def _check_every_stretch(run: Run, model: WorkloadModel, operations: Sequence[Op
     for problem in model.check([*writes, *(earlier for earlier, _ in earlier_reads)], level=STRONG):
         if not problem.may_resolve:
             evidence = [true_reads.get(id(operation), operation) for operation in problem.evidence]
-            reason = f"no fault had touched any board for {limit_ns / 1e9:g} s, so it owed all that was that old"
+            reason = (
+                f"no fault had touched any board for {limit_ns / 1e9:g} s, so it had to show every write of that age"
+            )
             findings.wrong(f"{problem.detail}; {reason}", *evidence, kind=FindingKind.STALE)
             return

@@ -89,7 +89,7 @@ def report_live_boards_kept_dead(run: Run, views: ViewChanges, limit_ns: int, fi
                     f" from {run.moment(from_ns)}; the limit is {limit_ns / 1e9:.1f} s"
                 )
                 if due_ns > from_ns + limit_ns:
-                    doubts.append(f"{detail}, but a mishap in that time may have lost their probes")
+                    doubts.append(f"{detail}, but an infrastructure failure in that time may have lost their probes")
                     continue
                 causes, kind = [deadline(from_ns, limit_ns)], FindingKind.LATE
                 findings.wrong(detail, belief.event, causes=causes, kind=kind, board=observer, peers=[subject])

@@ -39,7 +39,7 @@ def calibrate(run: Path, rig_name: str, file: Path, as_json: bool, firmware: Pat
     kept beside its own rig file, for `brownout shrink --rig`.
 
     For durations such as that of a client's operation, it prints how far the simulated distribution is from the
-    measured one, before and after the fit. The figure is the Kolmogorov-Smirnov distance: 0 means identical, 1 means no
+    measured one, before and after the fit. The number is the Kolmogorov-Smirnov distance: 0 means identical, 1 means no
     overlap.
     """
     prepare_to_execute(run, firmware)

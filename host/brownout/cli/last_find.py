@@ -59,12 +59,14 @@ def _save_last_find() -> None:
     process = subprocess.run(arguments, capture_output=True, encoding="utf-8", errors="replace", check=False)
     if note["newest_run"] == _name_newest_run():
         reason = process.stderr.strip().rpartition("\n")[2]
-        raise UsageError(f"the last find of `explore` could not be run again ({reason}); name the folder of a run")
+        raise UsageError(
+            f"the last failing seed of `explore` could not be run again ({reason}); name the folder of a run"
+        )
     forget_find()
 
 
 class RunOrFindParamType(RunFolderParamType):
-    """For this, `latest` is the last find of `explore`, if that is newer than the newest run."""
+    """For this, `latest` is the last failing seed of `explore`, if that is newer than the newest run."""
 
     def convert(self, value: Any, parameter: click.Parameter | None, context: click.Context | None) -> Any:
         from ..history.runs import LATEST

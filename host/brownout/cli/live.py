@@ -60,7 +60,7 @@ def serve(runs: Path, port: int, bind: str, rig_name: str | None, control: bool)
     """Show RUNS on a live web page.
 
     RUNS is a folder that contains runs, by default `runs`. The page shows current and past runs, and compares groups of
-    runs; /metrics has figures for Prometheus. Ctrl-C stops the server. Brownout must be installed as `brownout[live]`.
+    runs; /metrics has metrics for Prometheus. Ctrl-C stops the server. Brownout must be installed as `brownout[live]`.
     """
     if control != (rig_name is not None):
         raise UsageError("serve: --control and --rig must be used together; the buttons switch that rig")

@@ -33,7 +33,7 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
 
     With --language, it writes a small key-value store that keeps each value on a majority of the boards, and a
     campaign. Brownout's own checks judge that store. In MicroPython, the store runs on the boards themselves. In any
-    other language, it runs on this computer, as a program that stands in for a board.
+    other language, it runs on this computer, as a program that takes the place of a board.
     """
     from ..protocols.skeleton import create_starter_protocol
 

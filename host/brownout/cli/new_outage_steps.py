@@ -71,7 +71,7 @@ def _describe_links(interview: Interview, observations: OutputCapture) -> Iterat
             f" without a fault before it, and {find_watching_time_s(keep_alive_s):g} s after it"
         )
     if observations.stand_ins:
-        yield f"the program used stand-ins, with steady values: {', '.join(observations.stand_ins)}"
+        yield f"the program used stubs, with steady values: {', '.join(observations.stand_ins)}"
     if links := _list_untested_links(interview, observations):
         has_other_link = observations.clients or interview.is_cluster or survey.pages
         consequence = "" if has_other_link else ". With no other link, a run cannot be valid"

@@ -66,7 +66,7 @@ def write_campaign(
     interview = interview_with_notes(observations, options.patterns)
     settings, path = trial.under_test, options.path
     for name in interview.idle_boards:
-        notify(f"warning: {name} showed no sign of work, so a run will fail it; have it print a line regularly")
+        notify(f"warning: {name} showed no health signal, so a run will fail it; have it print a line regularly")
     under_test = _add_trial_settings(interview.under_test, settings, [*observations.lines])
     under_test = limit_election(under_test, observations)
     if under_test.leads and under_test.leads.boards:

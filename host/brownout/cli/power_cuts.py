@@ -104,8 +104,8 @@ OPTIONS_BY_TARGET = {
 @click.option(
     "--no-begun-erases",
     is_flag=True,
-    help="Leave out the harshest assumption about flash: that an erase which has just begun can leave a sector "
-    "zeroed, or with only a few bits changed.",
+    help="Leave out the harshest assumption about flash: that an erase interrupted at its very start can leave a "
+    "sector zeroed, or with only a few bits changed.",
 )
 @click.option(
     "--ask",

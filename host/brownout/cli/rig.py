@@ -152,7 +152,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
 
     Cuts each board's power to check that the switch really turns it off, and that the hub can power all boards. Exits
     with code 4 if not. A campaign is refused if its faults may use a switch that failed its latest test, unless you run
-    it with --trust-switches. Boards that are set aside, and Raspberry Pis without an outlet, are skipped.
+    it with --trust-switches. Quarantined boards, and Raspberry Pis without an outlet, are skipped.
     It also measures how long switches and boots take, and how many messages the gateway can carry during a power cut,
     so that campaigns can be fitted to them. Run it when the boards have the firmware that they will be tested with.
     A boot lasts until the board answers on its console, which may be before that firmware has loaded.
@@ -284,12 +284,12 @@ def who(rig_name: str) -> None:
 @click.option("--why", required=True, help="The reason, shown to others.")
 @bench_rig_option()
 def set_aside(board: str, why: str, rig_name: str) -> None:
-    """Set BOARD aside as broken.
+    """Quarantine BOARD as broken.
 
     Campaigns run without it, or are refused if they need it.
     """
     _open_ledger_for_board(rig_name, board).set_board_aside(board, why)
-    echo_line(f"{board} is set aside; brownout rig take-back {board} --rig {rig_name} undoes that")
+    echo_line(f"{board} is quarantined; brownout rig take-back {board} --rig {rig_name} undoes that")
 
 
 @rig.command("take-back")
@@ -300,7 +300,7 @@ def take_back(board: str, rig_name: str) -> None:
     echo_line(
         f"{board} is back in use"
         if _open_ledger_for_board(rig_name, board).return_to_service(board)
-        else f"{board} was not set aside"
+        else f"{board} was not quarantined"
     )
 
 

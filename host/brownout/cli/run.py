@@ -119,7 +119,7 @@ def run_on_virtual_boards(campaign: str, **options: Any) -> int:
 @click.option(
     "--stop-at-violation",
     is_flag=True,
-    help="At the first violation, heal the faults and stop, so that the boards can be examined. No further run begins.",
+    help="At the first violation, heal the faults and stop, so that you can inspect the boards. No further run begins.",
 )
 @click.option(
     "--for",

@@ -108,7 +108,7 @@ def shrink(
     It then counts how often the result fails with seeds that it has not used. A result that does not always fail gets
     a table `[chance]` that fixes the seed, or `repeat`, with which `run` tries several seeds.
 
-    Of a long run, on any rig, it first tries the minute before the violation, and wider stretches only if that minute
+    Of a long run, on any rig, it first tries the minute before the violation, and wider intervals only if that minute
     does not fail by itself.
 
     With --rig, the result is meant to fail on that rig, where the host replays the steps on the boards. What the

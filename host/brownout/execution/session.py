@@ -67,7 +67,7 @@ POST_HEAL_LOAD_S = 2.5  # how long the load goes on after the last heal
 POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickle after `full_s` seconds
 COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
 RECALL_BATCH_SIZE = 1000
-EXAMINING = "examining"  # the phase that `progress` is told of
+EXAMINING = "final reads"  # the phase that `progress` is told of
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
 

@@ -63,7 +63,7 @@ class Remedy(StrEnum):
     MORE_LOAD = "raise `duration_s` or `operations_per_s` in the campaign"
     MORE_OPERATIONS = "add an [[operation]] after the last fault, and as many in all as `operations_at_least` asks for"
     START_THE_PROTOCOL = "let the protocol begin in `on_start`, `on_tick` or a timer, and read the run's warnings"
-    ADD_AN_OUTAGE = "add a [[fault]] that stops the sign of work; `brownout sweep` only needs metrics"
+    ADD_AN_OUTAGE = "add a [[fault]] that stops the health signal; `brownout sweep` only needs metrics"
     LET_FAULTS_COME = "let the faults come sooner than the end of the campaign or `until`, on a rig that has them"
     ADD_A_CHECK = "add clients in [workload], or a rule in the file of [checks]; `brownout sweep` only needs metrics"
     CONNECT_CABLES = "connect each board's USB cable, so that its events do not depend on Wi-Fi, or lower the load"

@@ -149,7 +149,7 @@ class CutTrialRunner:
             self._run_on(start, recovery, run_on, timeout_s + SLOWDOWN_FACTOR * self._cleanings.longest_pause_s)
         is_announced = not record and any(report.kind == SAVING for report in start.reports) and not self._says_promised
         if recovery.damage is None and not has_promised and not is_announced and self._must_store(expected):
-            recovery.damage = UNABLE_TO_STORE, f"it promises nothing after the cut; {_quote_last_line(start)}"
+            recovery.damage = UNABLE_TO_STORE, f"it acknowledges nothing after the cut; {_quote_last_line(start)}"
         return recovery
 
     def _run_on(self, start: Start, recovery: Recovery, run_on: RunOn, timeout_s: float) -> None:
@@ -166,7 +166,7 @@ class CutTrialRunner:
             start.run_until(start.now_s + STEP_S)
         if not run_on.is_over and not has_ended and self._cleanings.never_rests:
             recovery.has_timed_out = True
-            damage = UNABLE_TO_STORE, f"it promises nothing more; {_quote_last_line(start)}"
+            damage = UNABLE_TO_STORE, f"it acknowledges nothing more; {_quote_last_line(start)}"
         if not run_on.is_over and damage is not None:
             recovery.damage = damage[0], f"{RECOVERS_PREFIX}after {_count_saves(promise_count)}: {damage[1]}"
 

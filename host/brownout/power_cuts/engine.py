@@ -390,8 +390,8 @@ class _CutSearch:
         result.is_single_cut = options.only_path is not None
         if self._trials.has_restarts and not result.is_single_cut:
             result.notes.append(
-                "the program announces restarts, so after a cut it ran only until its next promise; harm that shows"
-                " only in a later erase or compaction was not looked for"
+                "the program announces restarts, so after a cut it ran only until it acknowledged a value; harm that"
+                " shows only in a later erase or compaction was not looked for"
             )
         result.states = self._estimate_state_count()
         self._findings.complete_result(options.evidence_folder, is_single_cut=options.only_path is not None)
@@ -403,12 +403,12 @@ class _CutSearch:
             if result.cuts < len(options.only_path) and not any(cut.cut for cut in result.broken):
                 raise UsageError(f"there is no such cut: the program writes {format_times(len(result.timeline))}")
         elif starts.required_keys and not self._has_cut_after_promise:
-            result.unsure.append("no cut could have broken a promise: it wrote nothing after the first one")
+            result.unsure.append("no cut could have lost an acknowledged value: it wrote nothing after the first one")
         if not starts.has_promises:
             behaviour = (
                 "prints nothing, with or without a cut"
                 if self._rules.is_silent and not starts.first.lines
-                else "promised nothing"
+                else "acknowledged no value"
             )
             result.unsure.append(
                 f"it {behaviour}, so it was only checked that it starts and that its {result.storage} is not left blank"

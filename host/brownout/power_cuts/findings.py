@@ -123,7 +123,9 @@ class Findings:
             if other_values or ERASED_VALUE_PATTERN.fullmatch(value):
                 continue
             excused_cuts |= cuts
-            text = f"after cut {min(cuts)}, before any promise, it finds {format_key(key)} to be {value}"
+            text = (
+                f"after cut {min(cuts)}, before it has acknowledged any value, it finds {format_key(key)} to be {value}"
+            )
             if key in self._defaults:
                 self._result.unsure.append(f"{text}, which is neither stored nor its default, {self._defaults[key]}")
             else:

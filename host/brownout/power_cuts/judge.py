@@ -74,9 +74,9 @@ def line_shape(line: str) -> str:
 def describe_loss(expected: ExpectedValues, key: str, value: str | None) -> Damage:
     """Classifies a value that `expected` does not allow. value: None if the key is missing."""
     if key not in expected.required or (value is not None and not expected.has_promise):
-        return GARBAGE, f"{format_key(key)} is {value}, and nothing was promised yet"
+        return GARBAGE, f"{format_key(key)} is {value}, and nothing was acknowledged yet"
     found_text = "missing" if value is None else value or "empty"
-    detail = f"{format_key(key)} was promised to be {expected.required[key] or 'empty'}, and is {found_text}"
+    detail = f"{format_key(key)} was acknowledged as {expected.required[key] or 'empty'}, and is {found_text}"
     return FORGOTTEN if (key, value) in expected.recent else DESTROYED, detail
 
 

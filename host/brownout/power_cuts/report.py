@@ -185,7 +185,7 @@ def _headline_metrics(result: PowerCutResult) -> list[tuple[str, str, str]]:
         (f"{len(result.broken):,}", "left something broken", "alarm" * bool(result.broken)),
         (f"{len(result.timeline):,}", "operations recorded", ""),
         *([(f"{erase_count:,}", "of them erases", "warn" * (not erase_count))] if result.storage == "flash" else []),
-        (f"{result.promises:,}", "promises in the first start", ""),
+        (f"{result.promises:,}", "values acknowledged in the first start", ""),
         (f"{result.seconds:.1f} s", "of searching", ""),
     ]
 

@@ -12,7 +12,7 @@ TYPICAL_ERASE_MS, TYPICAL_WRITE_MS = 45.0, 0.5  # of a sector and of a page of s
 MOMENT_TEXTS = {
     BETWEEN: "a clean cut between two operations is enough",
     INSIDE: "the cut has to come inside a write or erase",
-    BEGUN_ERASE: "only an erase that has just begun fails; that is the harshest assumption about a chip, and"
+    BEGUN_ERASE: "only an erase interrupted at its very start fails; that is the harshest assumption about a chip, and"
     " --no-begun-erases leaves it out",
 }
 
@@ -137,7 +137,7 @@ def describe_sampling(result: PowerCutResult) -> str:
     elif result.sampled_operations:
         parts.append(f"the states of {result.sampled_operations:,} of them are sampled")
     if result.skipped_begun_erases:
-        parts.append("erases that have just begun were left out")
+        parts.append("erases interrupted at their very start were left out")
     if result.has_later_operations:
         parts.append("later operations were not cut")
     return ", ".join(parts) or "none sampled"

@@ -150,7 +150,7 @@ def _require_keys_of_second_start(
     if unfound_keys and not (second.was_cut_short and starts.required_keys):  # else the last may not have been written
         key_list = ", ".join(map(format_key, unfound_keys[:MAX_LISTED_KEYS]))
         starts.incomplete_reasons.append(
-            f"a third start without any cut does not find what the second promised: {key_list}"
+            f"a third start without any cut does not find what the second acknowledged: {key_list}"
         )
 
 
@@ -162,7 +162,7 @@ def _explain_values_without_storage(
     values = {report.key_value for report in first.reports + second.reports if report.key in keys}
     first_values = {(key, last_found_value(first.reports, key)) for key in keys}
     if values <= first_values and runner.is_blank(runner.initial_storage):
-        return [f"it promises only what it also finds in a blank {name}, so no loss could show"]
+        return [f"it acknowledges only what it also finds in a blank {name}, so no loss could show"]
     found_at_ns = {report.key: report.at_ns for report in reversed(second.reports) if report.kind == FOUND}
     timeout_s = 2 * max(found_at_ns.values(), default=0) / 1e9 + STEP_S
     start = runner.restart(runner.initial_storage, 2, StartMode())
@@ -191,7 +191,7 @@ def _losses_in_restarts(starts: UncutStarts, start: RecordedStart, expected_befo
         has_restarted = has_restarted or kind == RESTART
         is_older = (key, value) in older_values and promised_values.get(key, value) != value
         if kind == FOUND and has_restarted and is_older and key in starts.required_keys and not starts.may_forget:
-            return [(FORGOTTEN, f"{format_key(key)} was promised to be {promised_values[key]}, and is {value}")]
+            return [(FORGOTTEN, f"{format_key(key)} was acknowledged as {promised_values[key]}, and is {value}")]
         if kind == SAVING:
             older_values.discard((key, value))
         elif kind == PROMISED or not has_restarted:
@@ -227,18 +227,18 @@ class _SecondStartCheck:
             if fate == LOST:
                 finding = "is not found any more" if found_value is None else f"is {found_value}"
                 starts.damage.append(
-                    (FORGOTTEN, f"{format_key(key)} was promised to be {promised_value}, and {finding}")
+                    (FORGOTTEN, f"{format_key(key)} was acknowledged as {promised_value}, and {finding}")
                 )
             elif fate == DIFFERENT and len(keys_by_fate[DIFFERENT]) <= MAX_LISTED_KEYS:
                 starts.incomplete_reasons.append(
                     f"a start without any cut finds {format_key(key)} to be {found_value}"
-                    f" where {promised_value} was promised"
+                    f" where {promised_value} was acknowledged"
                 )
         if unreported_keys := keys_by_fate[UNREPORTED]:
             key_list = f" ({', '.join(unreported_keys[:MAX_LISTED_KEYS])})" if keys_by_fate[KEPT] else ""
             usb_advice = " (by USB, once the host is connected)" if self._runner.is_emulated else ""
             starts.incomplete_reasons.append(
-                f"a start without any cut does not report what was promised{key_list}; "
+                f"a start without any cut does not report what was acknowledged{key_list}; "
                 f"print it at startup{usb_advice}, or request it with --ask"
             )
         starts.required_keys = frozenset(keys_by_fate[KEPT] + keys_by_fate[COUNTED])

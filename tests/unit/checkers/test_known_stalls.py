@@ -157,7 +157,7 @@ def test_short_standstills_of_the_host_count_together():
 def test_single_short_standstill_neither_convicts_nor_acquits():
     document = judge_stall(Stall(BOARDS, "queue", 1, 11.2), Mishap(HOST_STALL, 5, 1.8), load=BUSY_LOAD)
     assert (document["verdict"], document["mishaps"]) == ("unknown", [])
-    assert "this computer stood still" in find_check(document, "majority")["detail"]
+    assert "this computer stalled" in find_check(document, "majority")["detail"]
 
 
 @pytest.mark.parametrize("seed", range(5))

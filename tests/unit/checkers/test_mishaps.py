@@ -123,7 +123,7 @@ def test_stall_between_faults_is_named_and_keeps_run_valid():
     document = judge_mishaps(write_campaign(("cut", ["b1"], 1, 1), duration_s=8), Mishap(HOST_STALL, 4.2, 3))
     assert document["verdict"] == "valid"
     ((mishap,), judged) = document["mishaps"], document["judged"]
-    assert (mishap["text"], mishap["unjudged_faults"]) == ("this computer stood still for 3 s", [])
+    assert (mishap["text"], mishap["unjudged_faults"]) == ("this computer stalled for 3 s", [])
     assert judged["of_seconds"] - judged["seconds"] == pytest.approx(3, abs=0.01)
     assert judged["seconds"] > 8, "the campaign makes up for the stall"
     assert (judged["faults"], judged["of_faults"]) == (1, 1)
@@ -323,7 +323,7 @@ def test_news_name_each_mishap_at_once(checks, tmp_path):
     record_night(tmp_path, checks, look_out)
     mishaps = [(at_s, entry["text"], entry["needs_person"]) for at_s, entry in news if entry["type"] == "mishap"]
     assert [entry[1:] for entry in mishaps] == [
-        ("this computer stood still for 3 s; f02 is not judged", False),
+        ("this computer stalled for 3 s; f02 is not judged", False),
         (mishaps[1][1], False),
         ("gateway east was out of reach for 10 s", False),
         ("b5 has gone, and no fault explains it; going on with 4 boards", True),

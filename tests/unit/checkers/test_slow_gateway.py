@@ -85,7 +85,7 @@ def test_delay_that_boards_bear_marks_figures_and_stays_valid():
         assert slow_figures[name]["p50"] > quick_figures[name]["p50"] + 15
         assert slow_figures[name]["touched_by"][GATEWAY] > 0
     (note,) = slow["notes"]
-    assert "the gateway's own delay may be a fifth or more of the figures" in note and "stop other programs" in note
+    assert "the gateway's own delay may be a fifth or more of the metrics" in note and "stop other programs" in note
 
 
 def test_missed_deadline_is_unknown_and_names_the_gateway():

@@ -18,7 +18,7 @@ def test_valid_so_far_ends_with_the_chance_of_a_valid_run(tmp_path):
     for at_s, news in enumerate(
         (
             FAULT | {"waiting_checks": ["liveness", "check_mine.py"]},
-            {"type": "mishap", "text": "this computer stood still for 3 s", "needs_person": False},
+            {"type": "mishap", "text": "this computer stalled for 3 s", "needs_person": False},
             FAULT | {"is_judged": False},
             {"type": "mishap", "text": "b5 has gone", "needs_person": True, "time_of_day": "02:14:09"},
             {"type": "outlook", "text": "the run can no longer end valid", "can_be_valid": False},

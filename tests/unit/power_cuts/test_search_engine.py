@@ -152,7 +152,7 @@ def test_new_sort_of_save_after_the_rewrites_is_cut(mistake: str) -> None:
     program = counter(None, {200: mistake})
     result = search(program, 8)
     cut = result.broken[0]
-    assert "promised to be 199" in cut.detail and result.skipped_operations > 300
+    assert "acknowledged as 199" in cut.detail and result.skipped_operations > 300
     assert describe_sampling(result).endswith("later operations were not cut")
     assert search(program, 8, cut=cut.cut).broken == [cut]
 
@@ -172,7 +172,7 @@ def test_rare_rewrite_of_another_sector_is_cut() -> None:
             if step == "promised count 200" or (isinstance(step, float) and cells[4] != "meter"):
                 yield from [(4, None), (4, "meter"), "promised name meter"]
 
-    assert "name was promised" in search(program, 5).broken[0].detail
+    assert "name was acknowledged" in search(program, 5).broken[0].detail
 
 
 def test_cut_in_second_start_of_endless_program_can_be_repeated() -> None:
@@ -267,7 +267,7 @@ def test_program_must_store_after_recovery() -> None:
 
     assert UNABLE_TO_STORE in damage_kinds(search(after_torn_cell(stop_storing)))
     result = search(after_torn_cell(store_in_vain))
-    assert "it recovers, but after the next start: count was promised to be 2, and is 1" in {
+    assert "it recovers, but after the next start: count was acknowledged as 2, and is 1" in {
         cut.detail for cut in result.broken
     }
 
@@ -435,7 +435,7 @@ def test_value_lost_in_announced_restart_is_invalid() -> None:
         yield from program(cells, typed)
 
     assert search(program, 16).verdict == "valid"
-    assert search(forgetful, 16).broken[0].detail == "count was promised to be 3, and is 2"
+    assert search(forgetful, 16).broken[0].detail == "count was acknowledged as 3, and is 2"
 
 
 @pytest.mark.parametrize(
@@ -453,7 +453,7 @@ def test_program_without_promises_is_searched(behaviour: str, kinds: set[str]) -
 
     result = search(program)
     assert (damage_kinds(result), result.verdict) == (kinds, "invalid" if kinds else "unknown")
-    assert "it promised nothing" in result.unsure[-1]
+    assert "it acknowledged no value" in result.unsure[-1]
 
 
 def test_formatting_in_several_passes_destroys_nothing() -> None:

@@ -53,7 +53,7 @@ def measure_absence(absence: Absence, seeds: Iterable[int]) -> list[Measurement]
         calm_writes_ms += [write.ms for write in figures.calm_writes()]
     name = f"downtime after {absence.name}"
     p90_ms = percentile(sorted(downtimes_ms), 90)
-    calm = ("a calm write", calm_writes_ms)
+    calm = ("a baseline write", calm_writes_ms)
     return [
         Measurement.from_values(name, downtimes_ms, "ms", MAX_MEDIAN_DOWNTIME_MS),
         Measurement.from_values(

@@ -178,6 +178,6 @@ def _measure_power_cut_rate(image: ChipImage) -> Measurement:
         files[f"journal/{block:02d}"] = journal[block * BLOCK_BYTES : (block + 1) * BLOCK_BYTES]
     result = search_power_cuts(build_micropython_program(image, {**files, "app.py": JOURNAL_PROGRAM.encode()}), 20.0)
     cuts_per_minute = result.cuts / result.seconds * 60
-    note = f"{result.operations} writes; {len(result.broken)} cuts lost a promise"
+    note = f"{result.operations} writes; {len(result.broken)} cuts lost an acknowledged value"
     name = "power cuts in our journal's writes, a minute"
     return Measurement.from_values(name, cuts_per_minute, "/min", 2000.0, samples=result.cuts, at_least=True, note=note)

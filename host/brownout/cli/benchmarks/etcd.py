@@ -88,7 +88,7 @@ def make_campaigns(folder: Path) -> dict[str, Campaign]:
 
 def compare_sides(trials: Mapping[str, Sequence[Trial]]) -> list[Measurement]:
     """One row for each figure: ours beside that of the quicker etcd. Its note has those of all three."""
-    rows = [_compare_figure("calm write", CALM_WRITE, trials, more=_describe_method(trials))]
+    rows = [_compare_figure("baseline write", CALM_WRITE, trials, more=_describe_method(trials))]
     for kind, fault in FAULT_NAMES.items():
         downtime = name_kind_metric("onset_downtime_ms", kind)
         rows.append(_compare_figure(f"downtime during {fault}", downtime, trials, allows_errors=True))

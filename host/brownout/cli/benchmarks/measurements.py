@@ -132,7 +132,7 @@ def print_table(measurements: Sequence[Measurement], machine: str, console: Cons
     title = Text(f"brownout benchmark · {machine}") if machine else None
     table = Table(title=title, title_justify="left", expand=False)
     for heading, justify in (
-        ("figure", "left"),
+        ("metric", "left"),
         ("median", "right"),
         ("p99", "right"),
         ("compared to", "left"),

@@ -50,7 +50,7 @@ def measure(workbench: Workbench) -> list[Measurement]:
     return [
         summarise_reproductions(miss_by_bug),
         summarise_median("median CPU time to shrink one of them", shrink_times_s, "s", TARGET_SHRINK_S),
-        summarise_median("median length of their stories", story_lengths, "steps", TARGET_STORY_STEPS),
+        summarise_median("median length of their counterexamples", story_lengths, "steps", TARGET_STORY_STEPS),
     ]
 
 

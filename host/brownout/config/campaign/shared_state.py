@@ -172,7 +172,7 @@ def read_state_sign(parent: TomlTable, name: str) -> StateSign:
     table, keys = parent.get_table(name), KEYS_BY_SIGN[name]
     sign = StateSign(**keys.read(table))
     if (count := sum(source in table for source in SOURCES)) != 1:
-        raise parent.make_error(name, f"{count} signs", "one of " + ", ".join(key for key in keys if key in SOURCES))
+        raise parent.make_error(name, f"{count} signals", "one of " + ", ".join(key for key in keys if key in SOURCES))
     if sign.payload and not sign.topic:
         raise table.make_error("payload", "only MQTT messages have one", "a `topic`, or no `payload`")
     if sign.counts_per_s and not sign.tolerance:

@@ -467,7 +467,7 @@ _ALL_KINDS = (
                                  meaning="whether a worn sector reports an error, or silently keeps its content"),
               )),
     FaultKind("skew", "clock",
-              "the board's clock jumps ahead; after the fault's duration, it stands still until real time catches up",
+              "the board's clock jumps ahead; after the fault's duration, it stops until real time catches up",
               CONDITION, "one", clock_effect=STEPS_AND_WAITS, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far the clock is set ahead"),

@@ -130,7 +130,7 @@ def _read_health_check(table: TomlTable, name: str) -> HealthCheckSpec:
     check_table = table.get_table(name)
     check_table.reject_unknown_keys(*SIGN_KEYS)
     if len(check_table.values) != 1:
-        raise table.make_error(name, f"{len(check_table.values)} signs", "one of " + ", ".join(HEALTH_CHECK_KINDS))
+        raise table.make_error(name, f"{len(check_table.values)} signals", "one of " + ", ".join(HEALTH_CHECK_KINDS))
     (kind,) = check_table.values
     if kind == "running":
         if not SIGN_KEYS.get(check_table, kind) or name != "works":

@@ -243,7 +243,7 @@ class WearLedger:
     def set_aside_reasons(self) -> dict[str, str]:
         """board -> who set it aside, when and why."""
         return {
-            board: f"set aside by {entry['aside']['who']} on {entry['aside']['since_utc']}: {entry['aside']['why']}"
+            board: f"quarantined by {entry['aside']['who']} on {entry['aside']['since_utc']}: {entry['aside']['why']}"
             for board, entry in self._read_entries().items()
             if "aside" in entry
         }

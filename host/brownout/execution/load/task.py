@@ -64,7 +64,7 @@ class ClientTask:
             with suppress(queue.Empty):
                 inbox.get(timeout=LIFE_CHECK_INTERVAL_S)
                 return
-        raise RigError("the clients have stopped before the closing examination was over")
+        raise RigError("the clients have stopped before the final reads were over")
 
     def close(self) -> None:
         self._closed.set()

@@ -40,7 +40,7 @@ def require_wiring(plan: Plan, rig: Rig) -> None:
         ):
             raise UsageError(
                 f"fault {fault.id} ({fault.kind}) may hit {', '.join(sorted(affected))}, a {COMPUTER_MODEL}:"
-                " nothing is wired to its flash. Let the campaign select other boards, or set it aside: brownout rig"
+                " nothing is wired to its flash. Let the campaign select other boards, or quarantine it: brownout rig"
                 " set-aside"
             )
         for board in sorted(candidates & set(rig.computers)) if needs_outlet(fault.kind) else ():

@@ -143,7 +143,7 @@ def _render_firmware_status(status: Mapping[str, Any]) -> list[RenderableType]:
         Text(f"{violation['check']} ({violation['count']}): {violation['detail']}", style="red")
         for violation in status["broken"]
     ]
-    table = _create_table("Boards", "board", "state", "last sign", "starts", "last line")
+    table = _create_table("Boards", "board", "state", "last signal", "starts", "last line")
     for column, min_width in zip(table.columns, (5, 11, 9, 6), strict=False):
         column.min_width = min_width
     for name, board in sorted(status["boards"].items())[:MAX_BOARDS]:

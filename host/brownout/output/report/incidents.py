@@ -36,7 +36,7 @@ def headline_metrics(checks: Sequence[CheckJson]) -> list[dict[str, str]]:
     headlines = []
     for metrics, passed_key, total_key, label in (
         (recovery_metrics, "survived", "outages", "outages survived"),
-        (durability_metrics, "kept", "looked_at", "promises kept across a restart"),
+        (durability_metrics, "kept", "looked_at", "acknowledged values kept across a restart"),
     ):
         if passed_key in metrics and metrics[total_key]:
             headlines.append(

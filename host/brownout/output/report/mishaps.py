@@ -24,7 +24,9 @@ def describe_judged_share(document: VerdictDocument) -> str:
     text += "".join(f"; {row['subject']} was lost at {_format_start(row)}" for row in losses)
     text += "".join(f"; {board} was lost until a power cycle" for board in cycled_boards)
     if other_count := len(mishaps) - len(losses) - len(cycled_boards):
-        text += f"; {other_count}{' other' * bool(judged['lost_boards'])} {inflect(other_count, 'mishap')}"
+        text += (
+            f"; {other_count}{' other' * bool(judged['lost_boards'])} {inflect(other_count, 'infrastructure failure')}"
+        )
         # A mishap near the run's end comes too late for the lines that are printed while it goes on.
         others = [row for row in mishaps if row["subject"] not in judged["lost_boards"]]
         if last := max(others, key=lambda row: row["from_s"], default=None):
@@ -36,7 +38,7 @@ def mishap_table(document: VerdictDocument) -> Table:
     """One row for each mishap, in the order of time."""
     mishaps = sorted(document.get("mishaps", ()), key=lambda row: row["from_s"])
     rows = [[_format_start(row), row["text"], ", ".join(row["unjudged_faults"]) or "none"] for row in mishaps]
-    return Table(["time", "mishap", "faults not judged"], rows)
+    return Table(["time", "infrastructure failure", "faults not judged"], rows)
 
 
 def _format_start(mishap: Mapping[str, Any]) -> str:

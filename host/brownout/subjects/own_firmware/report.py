@@ -174,7 +174,7 @@ def _run_metadata(run: Run) -> list[tuple[str, str]]:
     return [
         *common_rows,
         ("Boards", ", ".join(run.boards)),
-        ("Sign of work", f"{description}, at least every {firmware_spec.every_s:g} s"),
+        ("Health signal", f"{description}, at least every {firmware_spec.every_s:g} s"),
         (
             "Limits",
             f"{firmware_spec.back_within_s:g} s to recover,"

@@ -43,7 +43,9 @@ def test_downtime_may_exceed_that_of_the_quicker_etcd_by_both_errors(our_ms, is_
     assert (row.value, row.compared_to, row.compared_value, row.samples) == (our_ms, "default etcd", 400.0, 3)
     assert row.meets_target == is_reached and "quick etcd 600 ± 500 ms (100 to 700)" in row.note
     assert rows["downtime during a split"].value is None, "what no run has measured stays empty"
-    assert all(text in rows["calm write"].note for text in ("9 valid", "propose_timeout_ms 400", "timeout of 1000 ms"))
+    assert all(
+        text in rows["baseline write"].note for text in ("9 valid", "propose_timeout_ms 400", "timeout of 1000 ms")
+    )
 
 
 @pytest.mark.parametrize(

@@ -208,13 +208,15 @@ def test_reported_erases_are_summed_across_boots() -> None:
 
 def test_set_aside_board_is_skipped_or_reported(rig: Rig, tmp_path: Path) -> None:
     WearLedger(rig.source, SafetySpec()).set_board_aside("b2", "its port is torn off")
-    assert re.fullmatch(r"set aside by \S+ on 20.* UTC: its port is torn off", read_set_aside_boards(rig.source)["b2"])
+    assert re.fullmatch(
+        r"quarantined by \S+ on 20.* UTC: its port is torn off", read_set_aside_boards(rig.source)["b2"]
+    )
     assert [board.name for board in choose_boards(rig, "c", 4, 0, 0)] == ["b1", "b3", "b4", "b5"]
     run_plan = plan(make_campaign(tmp_path, "blackout", '"all"', extra_toml="for_s = 1.0\n"), rig, 1)
     assert "b2" not in run_plan.faults[0].boards
-    with pytest.raises(UsageError, match=r"needs 5 boards.*has 4; without b2, set aside by .*its port is torn off"):
+    with pytest.raises(UsageError, match=r"needs 5 boards.*has 4; without b2, quarantined by .*its port is torn off"):
         plan(make_campaign(tmp_path, "blackout", '"all"', voter_count=5, extra_toml="for_s = 1.0\n"), rig, 1)
-    with pytest.raises(UsageError, match=r"fault\[0\].select: b2 is set aside by .*take-back"):
+    with pytest.raises(UsageError, match=r"fault\[0\].select: b2 is quarantined by .*take-back"):
         plan(make_campaign(tmp_path, "cut", '["b2"]', extra_toml="for_s = 1.0\n"), rig, 1)
     assert WearLedger(rig.source, SafetySpec()).return_to_service("b2")
     assert not WearLedger(rig.source, SafetySpec()).return_to_service("b2")

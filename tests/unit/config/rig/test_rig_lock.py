@@ -205,7 +205,7 @@ def test_nameless_user_is_identified_by_uid(rig_file: str) -> None:
         )  # fmt: skip
         assert result.returncode == 0, result.stderr
         assert args[1] == "set-aside" or f"uid 12345 on {socket.gethostname()}: " in result.stdout
-    assert "set aside by uid 12345" in read_set_aside_boards(rig_file)["b7"]
+    assert "quarantined by uid 12345" in read_set_aside_boards(rig_file)["b7"]
 
 
 def test_linked_rig_file_shares_lock_and_ledger(rig_file: str, tmp_path: Path) -> None:

@@ -33,7 +33,7 @@ def test_healthy_board_is_valid() -> None:
     results = verdicts_by_check(script)
     assert {verdict for verdict, _ in results.values()} == {"valid"}
     assert results["comes back"][1] == "1 power cut on 1 board, recovered within 1.0 s"
-    assert "1 promise;" in results["remembers"][1]
+    assert "1 acknowledged value;" in results["remembers"][1]
 
 
 @pytest.mark.parametrize(
@@ -222,7 +222,7 @@ def test_board_not_reporting_found_values_is_named() -> None:
     cut_power(script, "b2", 4, 5).print_heartbeats("b2", 6, 12)
     verdict, detail = verdicts_by_check(script)["remembers"]
     assert verdict == "unknown"
-    assert detail.startswith("b1 promised `site`, but no line reported its value after a restart"), detail
+    assert detail.startswith("b1 acknowledged `site`, but no line reported its value after a restart"), detail
     assert detail.endswith("(and 1 more)")
 
 

@@ -67,7 +67,7 @@ def test_each_board_gets_another_text():
         ('state = { line = "colour" }', "lacks (?P<value>...)"),
         ('state = { topic = "lamps" }', "is the same for all boards"),
         ('state = { expression = "a +" }', "a Python expression"),
-        ('state = { expression = "a", topic = "{board}" }', "2 signs"),
+        ('state = { expression = "a", topic = "{board}" }', "2 signals"),
         ('state = { expression = "a", counts_per_s = 1 }', "a `tolerance` beside it"),
         ('state = { expression = "a", boards = ["b9"] }', "unknown board 'b9'"),
         ('leads = { line = "a", payload = "b" }', "only MQTT messages have one"),

@@ -63,7 +63,7 @@ def _explain_slow_time(run: RunIndex, at_ns: int) -> str:
     """Names the last one that began before that time."""
     causes = [(period.from_ns, convert_slow_path(run, period).detail) for period in run.slow_paths]
     for from_ns, until_ns in run.brief_standstills_ns:
-        causes.append((from_ns, f"this computer stood still from {run.moment(from_ns)} to {run.moment(until_ns)}"))
+        causes.append((from_ns, f"this computer stalled from {run.moment(from_ns)} to {run.moment(until_ns)}"))
     _, text = max((cause for cause in causes if cause[0] <= at_ns), default=min(causes))
     return f"{text}, which may explain this"
 
@@ -104,5 +104,5 @@ def _explain_flood(run: RunIndex, floods: Sequence[Flood], at_ns: int) -> str:
     rate = flood.messages * 1e9 / max(1, flood.until_ns - flood.from_ns)
     return (
         f"the boards sent {rate:,.0f} messages a second from {run.moment(flood.from_ns)} to"
-        f" {run.moment(flood.until_ns)}, so they may have caused the mishap that would excuse this"
+        f" {run.moment(flood.until_ns)}, so they may have caused the infrastructure failure that would explain this"
     )

@@ -157,7 +157,7 @@ def describe_marks(metrics: Mapping[str, Any]) -> str:
     cause = max(CAUSES, key=lambda cause: counts[cause])
     name, remedy = CAUSES[cause]
     share = "the" if len(counts) == 1 else "most"
-    note = f"{name} may be a fifth or more of {share} figures that the report marks with ?"
+    note = f"{name} may be a fifth or more of {share} metrics that the report marks with ?"
     if cause == GATEWAY:
         note += f" ({describe_path_delays(metrics['bench_delay'])})"
     return f"{note}; {remedy}"

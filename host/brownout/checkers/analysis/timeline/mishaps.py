@@ -172,7 +172,7 @@ def _convert_failure(run: RunIndex, failure: InfrastructureFailure) -> Mishap:
         kind = MishapKind.HOST_BLIND
     else:
         kind, until_ns = MishapKind.LINKS_DOWN, _find_reconnection_ns(run, failure)
-    verb = "stood still" if failure.how == "at a standstill" else _describe_state(failure)
+    verb = "stalled" if failure.how == "at a standstill" else _describe_state(failure)
     # Some say themselves how long they took, or that this is unknown.
     has_own_time = failure.what == "machine" or failure.how.endswith("at some time")
     duration_text = "" if has_own_time else f" for {_format_seconds(failure.until_ns - failure.from_ns)}"
@@ -300,8 +300,8 @@ ABSENCE_WORDS = {
     ),
     STUCK: (
         MishapKind.BOARD_STUCK,
-        "was set aside, since {fault} could not be undone,",
-        "is set aside, since {fault} cannot be undone",
+        "was quarantined, since {fault} could not be undone,",
+        "is quarantined, since {fault} cannot be undone",
         "was lost at {at}, since {fault} could not be undone",
     ),
 }

@@ -81,7 +81,7 @@ class BlindSpots:
         if self._has_web_faults:
             links.discard(WEB)
             body_text = "that of `web_answer`" if self._under_test.web_answer else "`{}`"
-            yield f"what the real web server answers, since the stand-in's only good answer is {body_text}"
+            yield f"what the real web server answers, since the stub's only good answer is {body_text}"
         if WEB not in links and (boards := sorted(self._unwatched_callers)):
             yield (
                 f"whether the web requests of {join_names(boards)} resume after every outage, which takes an interval"

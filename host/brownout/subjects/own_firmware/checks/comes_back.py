@@ -94,7 +94,7 @@ def check(run: Run) -> Check:
             )
         if (world_count := count_met_faults(run)) and not must_agree:
             return findings.check(f"the boards worked after {format_count(world_count, 'fault')}")
-        return findings.not_tested("the sign of work did not stop in this outage")
+        return findings.not_tested("the health signal did not stop in this outage")
     if not any(recovery.is_proven for recovery in recoveries):
         return findings.not_tested("no board had an outage")
     return findings.check(summary)

@@ -45,4 +45,4 @@ def describe_caveats(run: Run, logged_count: int) -> str:
     """Clauses for the check `crashes`: the tracebacks that it left out, and the stand-ins that the program used."""
     stand_ins = run.manifest.stand_ins
     logged_text = f"; {logged_count} traceback{' was' if logged_count == 1 else 's were'} logged without a crash"
-    return (logged_text if logged_count else "") + (f"; stand-ins used: {', '.join(stand_ins)}" if stand_ins else "")
+    return (logged_text if logged_count else "") + (f"; stubs used: {', '.join(stand_ins)}" if stand_ins else "")

@@ -10,7 +10,7 @@ from ....checkers.evidence import Findings
 from ....history.finding_kinds import FindingKind
 from ....history.types import Check
 
-WRONG = "a power cut inside a write leaves a flash from which the program does not recover what it promised"
+WRONG = "a power cut inside a write leaves a flash from which the program does not recover what it acknowledged"
 MANIFEST_KEY = "power_cuts"
 
 

@@ -149,7 +149,9 @@ def _conclude(
         if not _has_storing_board_lost_power(run):
             return findings.not_tested("no board that stores values lost its power")
         if not findings.unknown:
-            findings.open(f"{format_count(promise_count, 'promise')}, but no board was seen to restart after one")
+            findings.open(
+                f"{format_count(promise_count, 'acknowledged value')}, but no board was seen to restart after one"
+            )
     findings.metrics |= {
         "promises": promise_count,
         "looked_at": len(comparisons),
@@ -158,11 +160,10 @@ def _conclude(
         "kept": sum(not (comparison.is_lost or comparison.undecided_reason) for comparison in comparisons),
         "by_moment": [asdict(bucket) for bucket in _count_cuts_by_delay(comparisons) if bucket.cuts],
     }
-    detail = (
-        f"{format_count(promise_count, 'promise')}; all {len(comparisons)} that were checked after a restart were kept"
-    )
+    count_text = format_count(promise_count, "acknowledged value")
+    detail = f"{count_text}; all {len(comparisons)} that were checked after a restart were kept"
     if not promise_count:
-        detail = f"nothing was promised; all {len(comparisons)} values loaded at startup were found again"
+        detail = f"nothing was acknowledged; all {len(comparisons)} values loaded at startup were found again"
     return findings.check(detail + _describe_flash_cut_coverage(run, findings))
 
 
@@ -301,7 +302,7 @@ def _report_unchecked_key(
     if any(event.fields.get("unheard") for event in boot_events):
         hint = "its port disappears without power, so its first lines are lost; let it repeat them after a second"
     if boot_events:
-        description = f"{board} promised `{promise.fields['key']}`, but no line reported its value after a restart"
+        description = f"{board} acknowledged `{promise.fields['key']}`, but no line reported its value after a restart"
         findings.open(f"{description}: {hint}", promise, boot_events[0])
 
 

@@ -19,7 +19,7 @@ from .uptime import event_time_ns
 from .web_calls import WebCallLog
 
 PAUSES_KEY = "control_task_pauses_s"  # in the manifest: what `find_pauses_s` gives for the run without its faults
-REMEDY = "make a line of that task the sign of work; if it need not call again, set the board's `calls_every_s` to 0"
+REMEDY = "make a line of that task the health signal; if it need not call again, set the board's `calls_every_s` to 0"
 
 
 class SilentTask(NamedTuple):

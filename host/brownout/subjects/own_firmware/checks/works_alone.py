@@ -35,7 +35,7 @@ def check(run: Run) -> Check:
         board: health_check for board in run.boards if (health_check := under_test.health_checks(board).get("alone"))
     }
     if not health_checks:
-        return findings.not_tested("the campaign names no sign of local work (`alone`)")
+        return findings.not_tested("the campaign names no health signal for local work (`alone`)")
     line_patterns = [text for kind, text in health_checks.values() if kind == LINE]
     if line_patterns and not any(run.of("alone")):
         findings.open(

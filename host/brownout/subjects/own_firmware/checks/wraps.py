@@ -73,7 +73,7 @@ def report_rushes(run: Run, board: str, findings: Findings) -> None:
         count, index = find_busiest_span(near_ns, wrap.at_ns + 2 * span_ns)
         if usual_count and count >= max(MIN_RUSH_COUNT, RUSH_FACTOR * usual_count):
             detail = (
-                f"{board} showed {count} signs of work within {span_ns / 1e9:g} s from {run.moment(times_ns[index])},"
+                f"{board} showed {count} health signals within {span_ns / 1e9:g} s from {run.moment(times_ns[index])},"
                 f" and at most {usual_count} before: its counter `{wrap.counter}` wrapped at {run.moment(wrap.at_ns)}"
             )
             if run.was_late(near_ns, wrap.at_ns + 2 * span_ns):

@@ -93,7 +93,7 @@ def _require_projects_where_needed(under_test: UnderTest, rig: Rig) -> None:
     if any(sign.expression for sign in under_test.state_signs.values()):
         raise UsageError("only virtual MicroPython boards can report an `expression`; name a line or a topic instead")
     if under_test.web_answer:
-        raise UsageError("only virtual MicroPython boards have a stand-in for their web server; remove `web_answer`")
+        raise UsageError("only virtual MicroPython boards have a stub for their web server; remove `web_answer`")
     if any(under_test.calls_every_s.values()):
         raise UsageError("only the requests of virtual MicroPython boards can be counted; remove `calls_every_s`")
     if any(entry.pin is not None for entry in under_test.inputs):

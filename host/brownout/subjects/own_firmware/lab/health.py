@@ -162,7 +162,7 @@ class HealthCheckMixin:
             errors_text += "".join(f"{note}; " for note in [describe_unknown_peers(self.list_unknown_peers())] if note)
             errors_text += self._dismiss_usage_error_exits(started_ns)
             raise RigError(
-                f"no board showed a sign of work within {timeout_s:g} s ({checks_text}); {errors_text}"
+                f"no board showed a health signal within {timeout_s:g} s ({checks_text}); {errors_text}"
                 + (last_output or "their consoles are silent")
             )
 

@@ -18,7 +18,7 @@ NTP_SERVER = "NTP server"
 RADIO_BUSES = ("SPI", "UART")  # by which a board drives a module such as an nRF24L01, or one for LoRa
 # In the manifest: each such bus that was opened -> the boards that did so -> whether they may wait for data there.
 BUS_USERS_KEY = "bus_users"
-IMITATED_LINK_NOTE = "had only a stand-in, with no real peer"
+IMITATED_LINK_NOTE = "had only a stub, with no real peer"
 
 
 def list_imitated_links(stand_ins: Iterable[str]) -> list[str]:

@@ -55,7 +55,7 @@ def find_voltage_bands(
     """run_campaign: runner.run, set up with the folder for runs. trial_count: trials with a power cut, per board."""
     if campaign.under_test is None:
         raise UsageError(
-            f"{campaign.source}: `brownout sag` needs a campaign with [under_test], which says what boards promise"
+            f"{campaign.source}: `brownout sag` needs a campaign with [under_test], which says what the boards must do"
         )
     # raises if the rig does not support these faults
     plan(make_repeated_trial_campaign(campaign, rig, boards[0], 1.0, low_s), rig, 1)
