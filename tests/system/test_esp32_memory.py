@@ -16,8 +16,8 @@ from brownout.hardware.flashing.build import build_firmware
 from brownout.hardware.flashing.heap_needs import NEEDS, required_heap_kib
 from brownout.history.consoles.tracebacks import TracebackFinder
 from brownout.history.folder import load_history
-from brownout.labs import testbed
 from brownout.util import resources
+from cli_runner import CliSession
 from flash_helpers import MODEL, exec_on_board, flash_single_board, make_flash_target
 from patched_firmware import copy_and_patch_firmware
 from virtual_lab_helpers import start_lab
@@ -222,12 +222,7 @@ def run_and_collect_checks(
 
 
 @pytest.mark.long
-def test_event_backlog_leaves_wifi_memory_free(
-    rig_file: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # Like real ESP32s, the boards do not record their inputs. With the recorder, `flash` warns that they may run out.
-    prepare_config = testbed.Testbed.prepare_board_config
-    monkeypatch.setattr(testbed.Testbed, "prepare_board_config", lambda *args: prepare_config(*args) | {"flight": 0})
+def test_event_backlog_leaves_wifi_memory_free(rig_file: Path, capsys: pytest.CaptureFixture[str]) -> None:
     checks = run_and_collect_checks(EVENT_BACKLOG_CAMPAIGN, rig_file, capsys)
     assert checks["crashes"]["verdict"] == "valid", checks["crashes"]["detail"]
     (folder,) = (rig_file.parent / "runs").iterdir()
@@ -282,3 +277,15 @@ def test_boards_survive_twenty_restarts_under_load(rig_file: Path, capsys: pytes
     checks = run_and_collect_checks(campaign, rig_file, capsys)
     assert checks["crashes"]["verdict"] == "valid", checks["crashes"]["detail"]
     assert "invalid" not in {check["verdict"] for check in checks.values()}, checks
+
+
+@pytest.mark.long
+def test_kept_lab_with_this_memory_needs_no_force(tmp_path: Path) -> None:
+    session = CliSession(tmp_path)
+    session.run_json("lab", "up", "--boards", "3", "--heap", "esp32")
+    try:
+        (tmp_path / "short.toml").write_text('[campaign]\nname = "short"\nduration_s = 2.0\nvoters = 3\n')
+        output = session.run("run", "short.toml", "--rig", "lab", "--json", code=None).stdout
+    finally:
+        session.run("lab", "down")
+    assert "--force" not in "".join(json.loads(output).get("notes", ()))

@@ -3,7 +3,6 @@
 import math
 import random
 from collections import Counter
-from dataclasses import replace
 
 import brownout
 import pytest
@@ -81,7 +80,6 @@ def test_full_boards_keep_their_memory_and_their_writes(model, seed, tmp_path):
     (tmp_path / "rig.toml").write_text(rig_text.replace('heap = "224k"', f'heap = "{model}"'), encoding="utf-8")
     (tmp_path / "full.toml").write_text(draw_campaign(seed), encoding="utf-8")
     campaign, rig = brownout.load_campaign(str(tmp_path / "full.toml")), brownout.load_rig(str(tmp_path / "rig.toml"))
-    rig = replace(rig, is_forced=model == "esp32")  # unlike a real one, it also records its inputs
     run = brownout.run(campaign, rig, seed, tmp_path / "runs")
 
     history = load_history(run.folder)
