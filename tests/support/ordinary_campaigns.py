@@ -87,6 +87,8 @@ def _is_possible(kind: str, protocols: list[str], has_sites: bool) -> bool:
 
 
 def _draw_parameters(random: Random, kind: str, names: list[str], weak_board: str, protocols: list[str]) -> str:
+    # A skew stops its boards' timers. Miners that are apart for seconds rightly make different blocks final.
+    longest_step_ms = 500 if "work" in protocols else 5000
     one, other = random.sample(names, 2)
     values: dict[str, object] = {
         parameter.name: random.choice(list(parameter.random_values))
@@ -103,7 +105,7 @@ def _draw_parameters(random: Random, kind: str, names: list[str], weak_board: st
         "split": {"shape": random.choice(("halves", "majority-minority", "bridge", "star", "chain"))},
         "one_way": {"from": [one], "to": [other]},
         **{name: {"from": [one]} for name in ("drop", "hold", "duplicate")},
-        **{name: {"ms": random.choice((100, 500, 5000))} for name in ("skew", "jump")},
+        **{name: {"ms": random.choice((100, 500, longest_step_ms))} for name in ("skew", "jump")},
         "drift": {"ppm": random.choice((-150_000, 120_000, 300_000))},
         "broker": {"site": "north"},
         "uplink": {"site": "north", "select": [names[0]]},

@@ -185,18 +185,19 @@ def test_bundle_is_one_archive_that_runs_elsewhere(tmp_path):
     source = SWALLOWS.replace("CALLS", 'client.publish("level", open("level.txt").read())').replace("HANDLER", "except")
     write_project(tmp_path, source, **{"level.txt": "7", "notes.txt": "a password", "unused.py": ""})
     run_brownout("run", "outage.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=1)
-    assert "console output" in run_brownout("bundle", "--out", "some.tar.gz", folder=tmp_path, code=0).stderr
+    assert "level.txt" in run_brownout("bundle", "--out", "some.tar.gz", folder=tmp_path, code=0).stderr
     run_brownout("bundle", "--out", "all.tar.gz", "--all-files", folder=tmp_path, code=0)
     assert sorted(path.name for path in tmp_path.glob("*.gz")) == ["all.tar.gz", "some.tar.gz"]
     shutil.rmtree(tmp_path / "app")
 
-    for name, extra_files in ("all", {"notes.txt", "unused.py"}), ("some", set()):
+    # The run has kept no file that its board did not need, so even the whole of it has none.
+    for name in ("all", "some"):
         with tarfile.open(tmp_path / f"{name}.tar.gz") as archive:
             archive.extractall(tmp_path / name, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
         (run,) = (tmp_path / name).iterdir()
         files = {path.name for path in (run / "project").rglob("*.*")}
-        assert files == {"main.py", "link.py", "level.txt", *extra_files}
-        assert all((b"notes.txt" in copy.read_bytes()) == bool(extra_files) for copy in run.rglob("program.zip"))
+        assert files == {"main.py", "link.py", "level.txt"}
+        assert not any(b"notes.txt" in copy.read_bytes() for copy in run.rglob("program.zip"))
     run_brownout("check", str(run), code=1)
     assert "brownout replay" not in (run / "README.txt").read_text()
     command = (run / "README.txt").read_text().splitlines()[-1].split()[1:]
