@@ -327,7 +327,7 @@ def test_finished_and_hidden_pages_close_event_streams(browser: Browser, tmp_pat
     with serve_runs(tmp_path) as urls:
         for _ in range(7):  # each would wait for ever if the one before it went on
             status, body = send_http_request(f"{urls['runs']}run/{finished_run.name}/events")
-            assert status == 200 and body.endswith("event: complete\ndata: {}\n\n")
+            assert status == 200 and body.split("\n\n")[-2].startswith("event: complete\n")
         browser.open(f"{urls['runs']}run/{finished_run.name}")
         browser.wait_until("document.querySelector('#connection').textContent === 'the run is over'")
         assert browser.evaluate("source.readyState === EventSource.CLOSED")

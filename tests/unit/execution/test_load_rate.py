@@ -11,7 +11,7 @@ NO_MAJORITY = 'kind = "split"\ngroups = [["b1", "b2"], ["b3", "b4"], ["b5"]]'
 
 def simulate_load(fault, workload):
     text = f"""[campaign]\nname = "load"\nduration_s = 8\nvoters = 5\nprotocols = ["vote"]
-    [workload]\n{workload}\n[[fault]]\n{fault}\nat_s = 1\nfor_s = 6"""
+    [workload]\nquiet_heals = 0\n{workload}\n[[fault]]\n{fault}\nat_s = 1\nfor_s = 6"""
     return run_on_sim(parse_campaign_text(text), traced=False)
 
 
@@ -44,9 +44,7 @@ def test_without_spare_clients_waiting_clients_send_nothing():
 
 
 def test_spare_clients_are_bounded():
-    history = simulate_load(
-        NO_MAJORITY, "clients = 2\noperations_per_s = 50\nspare_clients = 5\nquiet_heals = 0"
-    ).history
+    history = simulate_load(NO_MAJORITY, "clients = 2\noperations_per_s = 50\nspare_clients = 5").history
     spans = [(op.invoked_ns, op.finished_ns or op.gave_up_ns) for op in history.operations]
     load_spans = [span for span in spans if span[0] < history.manifest["healed_ns"]]
     assert max(sum(start <= at_ns < end for start, end in spans) for at_ns, _ in load_spans) == 7
