@@ -18,7 +18,7 @@ from ..history.piece import Piece
 from ..history.types import BoardEvent, Check, FaultRecord, Operation, Verdict
 from ..history.verdict import FindingDocument
 from ..util.plurals import format_count
-from .analysis.run.own_metrics import Measure, make_measure, make_series
+from .analysis.run.own_metrics import TIME_LABEL, Measure, make_measure, make_series
 from .analysis.run.run import Run
 from .dropped_findings import choose_result_class, is_called_by_user, note_read, note_recorded
 from .finding import Diagnosis, count_findings, format_others
@@ -257,7 +257,7 @@ class Findings:
         self.metrics[name] = self._measures[name]["value"]
 
     def series(
-        self, name: str, points: Any, unit: str = "", better: str | None = "lower", x_label: str = "time, s"
+        self, name: str, points: Any, unit: str = "", better: str | None = "lower", x_label: str = TIME_LABEL
     ) -> None:
         """Reports a curve for studies, as {x: y} or as pairs. Its last value is also a metric, as with `measure`."""
         self._measures[name] = make_series(points, unit, better, x_label)

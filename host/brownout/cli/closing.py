@@ -214,8 +214,7 @@ def _describe_verdict(document: VerdictDocument, story: Story | None, layout: La
         if left := check.get("metrics", {}).get(LEFT_STEPS_KEY):
             lines += layout.label("steps", left["detail"], "yellow")
             lines += layout.label("to do", left["remedy"]) if verdict == "valid" else []
-    if costs := document.get("metrics", {}).get("costs"):
-        lines += _describe_costs(costs, layout)
+    lines += _describe_costs(document, layout)
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
     if (first := document.get("first")) and not is_folded:
@@ -227,14 +226,14 @@ def _describe_verdict(document: VerdictDocument, story: Story | None, layout: La
     return lines
 
 
-def _describe_costs(costs: Mapping[str, Any], layout: Layout) -> list[Line]:
+def _describe_costs(document: VerdictDocument, layout: Layout) -> list[Line]:
     """What has got worse during the run, and what the boards have spent."""
-    from ..output.report.cost_text import describe_spending, list_decay_remarks
+    from ..output.report.cost_text import describe_degradations, describe_spending
 
     lines: list[Line] = []
-    for remark in list_decay_remarks(costs["decays"]):
-        lines += layout.label("remark", remark, "yellow")
-    if spent_text := describe_spending(costs):
+    for remark in describe_degradations(document):
+        lines += layout.label("observed", remark, "yellow")
+    if spent_text := describe_spending(document.get("metrics", {}).get("costs")):
         lines += layout.label("spent", spent_text)
     return lines
 
@@ -297,7 +296,7 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, has_r
     for row in list_slowest(faults)[:1]:
         lines += layout.wrap("slowest    ", recovery_text.describe_case(row, "{:.0f} s".format))
     for remark in remarks.list_remarks(faults, "{:.0f} s".format):
-        lines += layout.wrap("remark     ", remark, "yellow")
+        lines += layout.wrap("observed   ", remark, "yellow")
     header, fault_rows = convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)
     slowest = convergence.Table(header, fault_rows[:MAX_FAULTS_SHOWN])
     header, slowest_rows = convergence.drop_gaps_between_requests(slowest)

@@ -77,18 +77,18 @@ def compare(
     metrics: tuple[str, ...] = (),
     shows_all: bool = False,
 ) -> int:
-    """Show what a change did to the figures.
+    """Show what a change did to the metrics.
 
     Divides runs into two to eight groups. The first is the baseline, and each other is a candidate, whose metrics are
     compared with the baseline's. RUNS are single runs, folders that contain runs (by default `runs`), or studies, which
     are the folders that `brownout sweep` writes.
 
     With six runs or more in each group, each run is one sample. Fewer runs are compared over their faults, and over the
-    stretches between them; a study always needs six seeds. Use the same seeds on both sides: they are then compared run
+    intervals between them; a study always needs six seeds. Use the same seeds on both sides: they are then compared run
     by run or fault by fault, which shows far smaller changes.
 
-    Beside boards that keep a log, a server's catch-up counts as that of its log. The rows are then the figures that
-    both have: a calm write, and for each kind of fault the downtime, a write during it, and the catch-up.
+    Beside boards that keep a log, a server's catch-up counts as that of its log. The rows are then the metrics that
+    both have: a write between faults, and for each kind of fault the downtime, a write during it, and the catch-up.
 
     Without --by, the groups depend on what you name. Runs are normally grouped by the version of their firmware. A
     version is known by the name of the firmware's folder or, if all runs have the same name, by its files. Your own
@@ -138,17 +138,26 @@ def _write_default_page(document: Mapping[str, Any], path: Path) -> str:
 
 
 def select_shown_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
-    """What stands in the way of a pass, the campaign's main metrics, and the next worst. They keep their order."""
-    from ..measuring.comparing.limits import WORSE
+    """What is worse than the limit or in doubt, then the main metrics, then other changes. They keep their order."""
+    from ..measuring.comparing.limits import blocks_pass, is_beyond_limit, is_unchanged
     from ..measuring.comparing.run_summary import MAIN_METRICS
     from ..measuring.comparing.servers_beside_log import SERVER_NOTE
+    from ..output.report.comparison_text import is_worth_telling
 
+    if all(map(is_unchanged, rows)):
+        return []
     main_names = groups.main_metrics or [*groups.own_metrics, *MAIN_METRICS]
     main_rows = [row for name in main_names for row in rows if row["metric"] == name]
     if SERVER_NOTE in groups.notes:
         return main_rows[:MAX_ROWS]
-    grave_rows = [row for row in rows if row["doubt"] or row["result"] == WORSE]
-    preferred = [*grave_rows[: MAX_ROWS - 1], *main_rows[:MAX_MAIN_ROWS], *rows]
+    if len(rows) <= MAX_ROWS:
+        return list(rows)
+    preferred = [
+        *filter(blocks_pass, rows),
+        *filter(is_beyond_limit, rows),
+        *main_rows[:MAX_MAIN_ROWS],
+        *filter(is_worth_telling, rows),
+    ]
     shown_ids = list(dict.fromkeys(map(id, preferred)))[:MAX_ROWS]
     return [row for row in rows if id(row) in shown_ids]
 
@@ -156,7 +165,7 @@ def select_shown_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list
 def _read_groups(
     paths: Sequence[Path], key: str | None, asked_names: Sequence[str], shows_all: bool, progress: Progress
 ) -> Groups:
-    """Long nights are analysed again only if the user asks for metrics that their verdicts lack."""
+    """Long runs are analysed again only if the user asks for metrics that their verdicts lack."""
     from ..measuring.comparing.groups import read_groups
 
     groups = read_groups(paths, key, progress, is_thorough=shows_all)
@@ -187,11 +196,21 @@ def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
     return align_columns(rows)
 
 
+def _describe_hidden_rows(all_rows: Sequence[Any], shown_rows: Sequence[Any]) -> str:
+    from ..measuring.comparing.limits import blocks_pass
+
+    if len(shown_rows) == len(all_rows):
+        return ""
+    hidden_text = format_count(len(all_rows) - len(shown_rows), "more row")
+    grave_count = sum(map(blocks_pass, all_rows)) - sum(map(blocks_pass, shown_rows))
+    grave_text = f", {grave_count} of them worse than the limit or in doubt" if grave_count else ""
+    return f"{hidden_text} on the page{grave_text}; --all prints them"
+
+
 def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
     from ..measuring.comparing.compare import format_verdict_summary
     from ..output.report import comparison_text
-    from ..output.report.convergence import MARKS_NOTE
-    from .compare_gate import is_marked
+    from ..output.report.convergence import explain_marks
 
     echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
     for name, reason in document["passed_over"].items():
@@ -203,8 +222,7 @@ def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lin
     if rows:
         table = comparison_text.tabulate(document, rows)
         lines += ["", *_fit_table([table.header, *table.rows], create_layout().width)]
-    if hidden_count := len(document["metrics"]) - len(rows):
-        lines.append(f"{format_count(hidden_count, 'more row')} on the page; --all prints them")
-    lines += [MARKS_NOTE] if any(map(is_marked, rows)) else []
+        lines += filter(None, [explain_marks(" ".join(row) for row in table.rows)])
+        lines += filter(None, [_describe_hidden_rows(document["metrics"], rows)])
     for line in (*lines, *last_lines):
         echo_line(line)

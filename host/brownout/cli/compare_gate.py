@@ -53,29 +53,47 @@ def judge_comparison(document: Mapping[str, Any]) -> GateResult:
 
 
 def _explain_unknown(document: Mapping[str, Any]) -> str | None:
-    rows = document["metrics"]
+    """The gravest reason why a comparison without a regression cannot pass; None if it can."""
     if not document["are_heals_alike"]:
         return "only some of these runs had quiet heals, so their recoveries cannot be compared; repeat the others"
-    if not rows:
+    if not document["metrics"]:
         return "these runs have no metrics"
-    if doubt := rows[0]["doubt"]:  # the worst row comes first
-        doubted = [row for row in rows if row["doubt"] == doubt]
-        is_lack_of_data = doubt in (limits.LOOKS_WORSE, limits.MAY_HAVE_DOUBLED)
-        advice = "; more runs, with the same seeds on both sides, would tell" if is_lack_of_data else ""
-        return f"{DOUBT_PHRASES[doubt]}: {_name_some(document, doubted)}{advice}"
-    for group, counts in document["verdicts"].items() if document["nights"] else ():
-        if verdicts := [verdict for verdict in counts if verdict != "valid"]:
-            verdict = "has no verdict" if verdicts[0] == "none" else f"is {verdicts[0]}"
-            return f"a run of {group} {verdict}, and so few runs pass only if all are valid"
-    if unjudged_groups := _find_groups_with_more(document, "unknown"):
-        return f"a larger share of the runs is unknown in {', '.join(unjudged_groups)}"
+    return _explain_doubts(document) or _explain_verdicts(document) or _explain_lack_of_samples(document)
 
-    # A candidate of which nothing could be tested passes only if it repeats the baseline.
-    for group in list(document["groups"])[1:]:
-        compared = [row for row in rows if row["group"] == group and row["shift"] is not None]
-        is_repetition = bool(compared) and all(row["paired"] and not row["shift"] for row in compared)
-        if not is_repetition and all(row["low"] is None for row in compared):
-            return str(document["too_few"] or f"too few runs of {group} have these metrics")
+
+def _explain_doubts(document: Mapping[str, Any]) -> str | None:
+    doubt = document["metrics"][0]["doubt"]  # the worst row comes first
+    if not doubt:
+        return None
+    doubted_rows = [row for row in document["metrics"] if row["doubt"] == doubt]
+    reason = f"{DOUBT_PHRASES[doubt]}: {_name_some(document, doubted_rows)}"
+    if doubt in (limits.LOOKS_WORSE, limits.MAY_HAVE_DOUBLED):
+        return f"{reason}; more runs, with the same seeds on both sides, would tell"
+    return reason
+
+
+def _explain_verdicts(document: Mapping[str, Any]) -> str | None:
+    if document["nights"]:
+        for group, counts in document["verdicts"].items():
+            other_verdicts = [verdict for verdict in counts if verdict != "valid"]
+            if other_verdicts:
+                state = "has no verdict" if other_verdicts[0] == "none" else f"is {other_verdicts[0]}"
+                return f"a run of {group} {state}, and so few runs pass only if all are valid"
+    unjudged_groups = _find_groups_with_more(document, "unknown")
+    if unjudged_groups:
+        return f"a larger share of the runs is unknown in {', '.join(unjudged_groups)}"
+    return None
+
+
+def _explain_lack_of_samples(document: Mapping[str, Any]) -> str | None:
+    """A candidate of which nothing could be tested passes only if it repeats the baseline."""
+    _baseline, *candidates = document["groups"]
+    for candidate in candidates:
+        rows = [row for row in document["metrics"] if row["group"] == candidate and row["shift"] is not None]
+        is_tested = any(row["low"] is not None for row in rows)
+        is_repetition = bool(rows) and all(row["paired"] and not row["shift"] for row in rows)
+        if not is_tested and not is_repetition:
+            return str(document["too_few"] or f"too few runs of {candidate} have these metrics")
     return None
 
 
@@ -89,18 +107,18 @@ def _list_caveats(document: Mapping[str, Any], exit_code: int) -> list[str]:
     for row in document["metrics"]:
         if not row["better"]:
             rows_by_caveat["not judged, since the check does not say which way is `better`"].append(row)
-        elif row["result"] == limits.WORSE and is_marked(row):
+        elif row["result"] == limits.WORSE and _is_marked(row):
             rows_by_caveat["these regressions rest on values that are uncertain or only bounds"].append(row)
         elif row["within_error"] and limits.is_beyond_limit(row):
             rows_by_caveat["these got worse, but by less than the errors of their measurements"].append(row)
         elif not exit_code and row["result"] == limits.CANNOT_BE_TOLD:
             rows_by_caveat[f"it cannot be told whether these are within {document['limit_percent']:g} %"].append(row)
-        elif not exit_code and is_marked(row):
+        elif not exit_code and _is_marked(row) and not limits.is_unchanged(row):
             rows_by_caveat["a regression could hide in these, which are uncertain or only bounds"].append(row)
     return [f"{caveat}: {_name_some(document, rows)}" for caveat, rows in rows_by_caveat.items()]
 
 
-def is_marked(row: Mapping[str, Any]) -> bool:
+def _is_marked(row: Mapping[str, Any]) -> bool:
     sides = filter(None, (row["before"], row["after"]))
     return any(side.get(mark) for side in sides for mark in ("more_than", "uncertain", "at_most"))
 

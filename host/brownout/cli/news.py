@@ -49,7 +49,7 @@ class NewsPrinter:
             parts = f"{label:{LABEL_WIDTH}}", describe_headline_figures(news), self._describe_status(news, run)
             text = "   ".join(filter(None, parts))
         elif news["type"] == "decay":
-            text = " ".join(["remark:", *list_decay_remarks(news["decays"])])
+            text = " ".join(["observed:", *list_decay_remarks(news["decays"])])
         elif news["type"] == "resume":
             text = news["text"]
             self._notify(news, run, "unknown", text)

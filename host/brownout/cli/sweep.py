@@ -154,7 +154,7 @@ def sweep(
         summary = _write_results(study, store)
     if not any(cell["unexpected"] for cell in summary["cells"]):  # a check that fails may not get to its metrics
         require_known_metrics(spec, summary["own_metrics"])
-    print_result(as_json, summary, lambda: _print_summary(summary, store.folder))
+    print_result(as_json, summary, lambda: _print_summary(summary, store.folder, bool(spec.metrics)))
     if require_expected and any(is_any_missed(cell["expected"]) for cell in summary["cells"]):
         return 1
     return combine_exit_codes(verdict for cell in summary["cells"] for verdict in cell["unexpected"])
@@ -227,13 +227,15 @@ def _write_results(study: Study, store: ResultStore) -> dict[str, Any]:
     return summary
 
 
-def _print_summary(summary: Mapping[str, Any], folder: Path) -> None:
+def _print_summary(summary: Mapping[str, Any], folder: Path, are_metrics_chosen: bool) -> None:
     from ..checkers.expected_violations import describe_outcomes
     from ..history.folder import REPORT
     from ..history.study_folder import RUNS_CSV
     from ..output.report.convergence import explain_marks
-    from ..output.report.study_tables import answer_table, describe_precision, describe_verdicts
+    from ..output.report.study_tables import answer_table, describe_precision, describe_verdicts, drop_bounded_downtime
 
+    if not are_metrics_chosen:
+        summary = drop_bounded_downtime(summary)
     lines = []
     if summary["main_metrics"]:
         title, table = answer_table(summary)

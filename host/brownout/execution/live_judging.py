@@ -103,10 +103,13 @@ class LiveJudging:
 
     def _tend_workers(self, session: BaseSession, now_s: float) -> None:
         at_s = (session.testbed.now_ns() - session.manifest["began_ns"]) / 1e9
+        # A simulation is so quick that few looks are enough, unless it has to stop at a violation.
+        is_sparse = session.testbed.rig.place.imports_firmware and not self._stop_at_violation
         for role in list(self._roles):
             if role not in self._workers:
+                task = "sparse-lookout" if role == "lookout" and is_sparse else role
                 self._workers[role] = subprocess.Popen(
-                    [sys.executable, "-P", "-m", WORKER_MODULE, role, str(self._record.path.absolute())],
+                    [sys.executable, "-P", "-m", WORKER_MODULE, task, str(self._record.path.absolute())],
                     stdin=subprocess.PIPE,
                     stdout=subprocess.DEVNULL,
                     bufsize=0,
@@ -117,7 +120,7 @@ class LiveJudging:
                 self._roles.remove(role)
                 text = f"judging during the run has stopped (exit code {exit_code}); the verdict comes at the end"
                 self._tell_note(session, at_s, text)
-        if "lookout" in self._roles and now_s >= self._first_notice_s:
+        if "lookout" in self._roles and not is_sparse and now_s >= self._first_notice_s:
             self._tell_delay(session, at_s)
 
     def _tell_delay(self, session: BaseSession, at_s: float) -> None:

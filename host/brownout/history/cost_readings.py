@@ -1,7 +1,8 @@
 """What a board had spent at one moment: messages, flash erases, journal and memory. Must not judge.
 
 Boards report these in their `metrics` events. The simulator reads them from outside, so that measuring changes nothing
-in a run, and keeps them in the manifest.
+in a run, and keeps them in the manifest. The bytes that real boards send are counted by the host,
+and are kept there too.
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from .types import BoardEvent
 
 COST_READINGS_KEY = "cost_readings"  # in the manifest: board -> its lines of `format_reading`, in order of time
 MEMORY_GROWTH_KEY = "memory_growth"  # in the manifest: board -> the attribute or variable that has grown most
+TRAFFIC_READINGS_KEY = "traffic_readings"  # in the manifest: the lines of `format_traffic_reading`, in order of time
+TRAFFIC_WINDOW_NS = 2_000_000_000
 WHOLE_RUN = -1  # in place of a boot's number: the counters go on through restarts
 
 
@@ -36,6 +39,14 @@ class CostReading(NamedTuple):
     sent_bytes: int = 0  # only the simulator counts these
     free_memory_bytes: int = 0
     counted_since: int = WHOLE_RUN
+
+
+class TrafficReading(NamedTuple):
+    """The bytes that a real or virtual board has sent to others in the TRAFFIC_WINDOW_NS before a time."""
+
+    until_ns: int
+    sent_bytes: int
+    board: str
 
 
 def read_metrics_event(event: BoardEvent, happened_ns: int, journal_capacity: int) -> CostReading:
@@ -65,9 +76,23 @@ def format_reading(reading: CostReading) -> str:
 def iter_simulated_readings(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> Iterator[CostReading]:
     lines_by_board: Mapping[str, Sequence[str]] = manifest.get(COST_READINGS_KEY, {})
     for board, lines in lines_by_board.items():
-        first, last = (bisect_left(lines, at_ns, key=_read_time_ns) for at_ns in (from_ns, until_ns))
-        for line in lines[first:last]:
+        for line in _select_lines(lines, from_ns, until_ns):
             yield CostReading(board, *map(int, line.split()))
+
+
+def format_traffic_reading(reading: TrafficReading) -> str:
+    return " ".join(map(str, reading))
+
+
+def iter_traffic_readings(manifest: Mapping[str, Any], from_ns: int, until_ns: int) -> Iterator[TrafficReading]:
+    for line in _select_lines(manifest.get(TRAFFIC_READINGS_KEY, ()), from_ns, until_ns):
+        at_ns, sent_bytes, board = line.split(" ", 2)
+        yield TrafficReading(int(at_ns), int(sent_bytes), board)
+
+
+def _select_lines(lines: Sequence[str], from_ns: int, until_ns: int) -> Sequence[str]:
+    first, last = (bisect_left(lines, at_ns, key=_read_time_ns) for at_ns in (from_ns, until_ns))
+    return lines[first:last]
 
 
 def _read_time_ns(line: str) -> int:

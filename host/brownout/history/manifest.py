@@ -182,6 +182,7 @@ class Manifest:
     boot_times_ns: Mapping[str, Entries] = field(default_factory=dict)  # simulated: board -> boot -> its clock's zero
     cost_readings: Mapping[str, Sequence[str]] = field(default_factory=dict)  # simulated; see cost_readings.py
     memory_growth: Mapping[str, str] = field(default_factory=dict)  # the same
+    traffic_readings: Annotated[Sequence[str], GATHER] = ()  # on boards; see cost_readings.py
     chips: Mapping[str, Entries] = field(default_factory=dict)  # by board: what its emulated chip has noticed
     carried: Entries = field(default_factory=dict)  # the programs that sent any message, to boards or to services
     observed: ObservedRun | None = None

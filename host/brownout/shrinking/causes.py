@@ -18,7 +18,7 @@ from ..errors import RigError, UsageError
 from ..history.causes import Causes, FurtherCauses, ShrunkSteps, find_first_check
 from ..history.evidence_types import CHANGE_KEY, EvidenceType, evidence_time_s, evidence_type
 from ..history.gc_tuning import raise_gc_threshold
-from ..history.types import History
+from ..history.types import DEGRADATION_CHECK, History
 from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import user_code_location
@@ -51,6 +51,8 @@ def find_causes(
     is_short = rig.rung == "sim" and 0 < _estimate_calls(plan, manifest) <= MAX_RECORDED_CALLS
     has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
     if first is None or has_hang or "storm" in manifest or not (can_follow_steps(plan) and (is_short or plan.steps)):
+        return None
+    if first["name"] == DEGRADATION_CHECK:
         return None
     found = FurtherCauses()
     # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.

@@ -26,7 +26,7 @@ from ..history.examination import all_operations
 from ..history.folder import TRIALS_KEY, load_history
 from ..history.integrity import VERDICT
 from ..history.manifest import Manifest
-from ..history.types import CLOSING, FaultRecord, FaultStage, History, Operation
+from ..history.types import CLOSING, DEGRADATION_CHECK, FaultRecord, FaultStage, History, Operation
 from ..labs.simulated.network import AffectedMessage, NetworkNoise
 from ..protocols.operations import ClientOperation, unique_value
 from .breaks import leave_out_breaks_s, replace_breaks
@@ -59,6 +59,9 @@ def read_failed_run(folder: Path) -> FailedRun:
         raise UsageError(
             f"{folder}: this run violated nothing (its verdict is {verdict.get('verdict')}); nothing to shrink"
         )
+    violated_checks = tuple(name for name in violated_checks if name != DEGRADATION_CHECK)
+    if not violated_checks:
+        raise UsageError(f"{folder}: a degradation takes the whole run to show, so there is nothing to shrink")
     history = load_history(folder, kinds=("boot",))
     for trial in history.manifest.get(TRIALS_KEY, ()):
         with suppress(UsageError):

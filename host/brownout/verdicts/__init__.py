@@ -46,7 +46,7 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     subject = VerdictPart.of(indexed_run.subject)
     run_metrics = build_metrics(RunFigures(indexed_run))
     if is_degradation_checked(indexed_run):
-        checks = [*checks, check_degradation(run_metrics.get("costs"), run_metrics["faults"])]
+        checks = [*checks, check_degradation(run_metrics.get("costs"), run_metrics["faults"], map(vars, checks))]
     check_documents = time_converter.convert_times(
         [check_to_json(check, include_findings=subject.lists_every_finding) for check in checks]
     )

@@ -105,7 +105,7 @@ def test_command_compares_two_nights_and_the_terminal_names_a_slow_board(run_nig
         tmp_path, "compare", str(before), str(after), "--fail-above", "20%", allowed_codes=(1,)
     )
     assert "store_catch_up_after_cut_ms" in document["regressions"]
-    assert "\nremark" not in plain_text and "b2 is slow at exchanging data" in slow_text
+    assert "\nobserved" not in plain_text and "b2 is slow at exchanging data" in slow_text
     assert "b2 is slow at exchanging data" in (after / "report.html").read_text()
 
 
@@ -129,6 +129,6 @@ def test_unchanged_nights_pass_and_a_catch_up_that_is_twice_as_slow_does_not(run
 
     false_count = sum(bool(name_regressions(pair, 0)) for pair in combinations(plain, 2))
     found_count = sum("store_catch_up_after_cut_ms" in name_regressions(pair, 20) for pair in product(plain, slow))
-    remark_count = sum("\nremark" in printed for printed in (plain | slow).values())
+    remark_count = sum("\nobserved" in printed for printed in (plain | slow).values())
     print(f"false: {false_count} of 105; found: {found_count} of 150; with a remark: {remark_count} of 25")
     assert false_count <= 5 and found_count >= 143 and remark_count <= 1

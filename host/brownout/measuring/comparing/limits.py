@@ -12,7 +12,7 @@ from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER
 from ...checkers.analysis.stats.confidence import MIN_VALUES
-from ..metrics.metric_table import EXTREME, FAULT, NEGLIGIBLE_CHANGES, RUN, Metric, name_statistic
+from ..metrics.metric_table import EXTREME, FAULT, NEGLIGIBLE_CHANGES, RUN, Metric, list_kind_metrics, name_statistic
 from .groups import Groups
 
 DEFAULT_LIMIT_PERCENT = 20.0  # what the output shows without `--fail-above`
@@ -21,6 +21,7 @@ NO_WORSE, WORSE, CANNOT_BE_TOLD = "no worse", "worse", "cannot be told"
 DOUBTS = ("looks worse", "more cases", "unfinished", "not measured", "may have doubled")
 LOOKS_WORSE, MORE_CASES, UNFINISHED, NOT_MEASURED, MAY_HAVE_DOUBLED = DOUBTS
 STRIKING_RATIO = 1.5  # a metric that is so much worse looks worse even if chance could explain it
+DOUBLED_RATIO = 2.0
 MAX_UNFINISHED_SHARE = 1 / 3  # of the candidate's values, beyond the baseline's share
 MIN_NEW_CASES, MIN_CASE_RATIO = 10, 3
 NEGLIGIBLE_ON_BOARDS_MS = 5.0  # two nights on boards differ by that much whatever they run
@@ -41,9 +42,13 @@ def hold_against_limit(row: Mapping[str, Any], metric: Metric, groups: Groups, l
     doubt = LOOKS_WORSE if _looks_worse(row, metric, allowed) else _doubt_cases(row, metric)
     if not doubt and _may_have_doubled(row, metric, allowed):
         doubt = MAY_HAVE_DOUBLED
-    is_unchanged = row["paired"] and row["values"]["before"] == row["values"]["after"]
-    is_within = is_unchanged or _bound_worsening(row)[1] <= allowed
+    is_within = is_unchanged(row) or _bound_worsening(row)[1] <= allowed
     return {"result": NO_WORSE if is_within and not doubt else CANNOT_BE_TOLD, "doubt": doubt, "allowed": allowed}
+
+
+def is_unchanged(row: Mapping[str, Any]) -> bool:
+    """Whether the candidate has repeated each value of the baseline."""
+    return bool(row["paired"] and row["values"]["before"] == row["values"]["after"])
 
 
 def _find_worsening(row: Mapping[str, Any], key: str) -> float:
@@ -72,8 +77,14 @@ def _looks_worse(row: Mapping[str, Any], metric: Metric, allowed: float) -> bool
         return True
     if row["over"] != RUN and row["metric"] == name_statistic(metric.part_of):  # a night has few samples of its tails
         return True
-    is_clear = row["within_error"] or _bound_worsening(row)[0] > allowed
-    return bool(is_clear or worsening >= _find_worsening_at(row, STRIKING_RATIO))
+    least_worsening = _bound_worsening(row)[0]
+    if row["within_error"] or least_worsening > allowed:
+        return True
+
+    # There are dozens of rows for single kinds of fault, each with few samples, so one of them is often half as bad
+    # again by luck. The same faults also count in the row of all kinds.
+    could_be_luck = row["metric"] in list_kind_metrics() and least_worsening <= 0
+    return worsening >= _find_worsening_at(row, DOUBLED_RATIO if could_be_luck else STRIKING_RATIO)
 
 
 def _doubt_cases(row: Mapping[str, Any], metric: Metric) -> str | None:
@@ -101,12 +112,18 @@ def _may_have_doubled(row: Mapping[str, Any], metric: Metric, allowed: float) ->
     if row["over"] == RUN or row["paired"] or (metric.part_of and not is_tail):
         return False
     # Not every sample of a tail lies in the slowest quarter, so the tail rises by less if that doubles.
-    return _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, STRIKING_RATIO if is_tail else 2.0))
+    return _bound_worsening(row)[1] > max(
+        allowed, _find_worsening_at(row, STRIKING_RATIO if is_tail else DOUBLED_RATIO)
+    )
 
 
 def is_beyond_limit(row: Mapping[str, Any]) -> bool:
     """Whether the row got worse by more than is allowed, by chance or not."""
     return row["allowed"] is not None and _find_worsening(row, "shift") > row["allowed"]
+
+
+def blocks_pass(row: Mapping[str, Any]) -> bool:
+    return bool(row["doubt"] or row["result"] == WORSE)
 
 
 def rank_row(row: Mapping[str, Any]) -> tuple[int, float]:

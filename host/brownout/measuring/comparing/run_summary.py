@@ -42,6 +42,7 @@ MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_m
 METRICS_WITH_DISTRIBUTION = ("store_catch_up_ms", "own_spread_ms")  # besides those with further statistics
 SENT_METRICS = ("messages_sent", "bytes_sent", "messages_sent_per_s", "bytes_sent_per_s")
 PER_UPDATE_METRICS = ("messages_per_update", "bytes_per_update")
+MAX_MISSING_SHARE = 0.05  # of the updates; if more were not reported, a cost per update is uncertain
 RECEIVED_METRICS = ("messages_received", "bytes_received")
 COST_METRICS = ("repair_interval_ms", "copies_per_board", "redundancy", "bytes_per_decision")
 # A user's check may report a metric under one of these names, since they came later. It then replaces Brownout's.
@@ -81,9 +82,8 @@ def summarise_run(
     if traffic:
         is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
         metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}
-        metrics |= {
-            name: _mark(traffic[name], traffic["unknown"] or missing_update_count) for name in PER_UPDATE_METRICS
-        }
+        lacks_updates = store is not None and missing_update_count > MAX_MISSING_SHARE * len(store.holdings.updates)
+        metrics |= {name: _mark(traffic[name], traffic["unknown"] or lacks_updates) for name in PER_UPDATE_METRICS}
         metrics |= {name: _mark(traffic[name], is_estimate) for name in RECEIVED_METRICS}
     elif nodes := node_metrics(figures.run.history):
         metrics["messages_sent"] = Figure(nodes["nodes"]["messages"])

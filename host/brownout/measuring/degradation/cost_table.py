@@ -21,7 +21,13 @@ from ...checkers.analysis.service.waiting import GOSSIP, LOG
 from ...checkers.analysis.stats.distribution import Duration
 from ...checkers.analysis.stats.interval_index import Span, subtract_spans
 from ...hardware.flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS
-from ...history.cost_readings import CostReading, iter_simulated_readings, read_metrics_event
+from ...history.cost_readings import (
+    TRAFFIC_WINDOW_NS,
+    CostReading,
+    iter_simulated_readings,
+    iter_traffic_readings,
+    read_metrics_event,
+)
 from ...history.piece import STATE_PREFIX
 from ..metrics.metric_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, SUSPICIONS, TRAFFIC
 
@@ -144,6 +150,7 @@ class _PieceGatherer:
         self._add_own_spreads()
         for reading in self._list_readings():
             self._add_reading(reading)
+        self._add_tapped_traffic()
 
         # The earlier table must stay as it is, since a piece may be judged twice.
         bins = dict(self._earlier.bins)
@@ -268,6 +275,18 @@ class _PieceGatherer:
             first, last = (bisect_left(views.false_suspicions, (one.at_ns,)) for one in (earlier, later))
             count = sum(not suspicion.is_uncertain for suspicion in views.false_suspicions[first:last])
             self._add(SeriesKey(SUSPICIONS), middle_ns, None, {COUNT: count, **load})
+
+    def _add_tapped_traffic(self) -> None:
+        piece = self._run.piece
+        for until_ns, sent_bytes, board in iter_traffic_readings(
+            self._run.history.manifest, piece.from_ns, piece.until_ns
+        ):
+            from_ns = until_ns - TRAFFIC_WINDOW_NS
+            if self._is_calm(from_ns, until_ns):
+                request_count = self._count_requests_until(until_ns) - self._count_requests_until(from_ns)
+                traffic = {COUNT: sent_bytes, SECONDS: TRAFFIC_WINDOW_NS / 1e9, REQUESTS: request_count}
+                middle_ns = (from_ns + until_ns) // 2
+                self._add(SeriesKey(TRAFFIC, board), middle_ns, self._find_uptime_s(board, middle_ns), traffic)
 
     def _was_mostly_cut_off(self, board: str, from_ns: int, until_ns: int) -> bool:
         cut_off_ns = 0

@@ -47,10 +47,18 @@ class Decay(NamedTuple):
         return self.series.measure(self.before), self.series.measure(self.after)
 
 
+class Split(NamedTuple):
+    """The index at which a rise begins, and how many of the first and of the last points show its size."""
+
+    beginning: int
+    before_count: int
+    after_count: int
+
+
 def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance: float = MAX_CHANCE) -> list[Decay]:
     """At most one for each figure and board. One of all boards together stands for those of each."""
     testable = [series for series in all_series if len(series.points) >= 2 * MIN_GROUP_SIZE]
-    min_score = -NormalDist().inv_cdf(max_chance / (SHAPE_COUNT * max(1, len(testable))))
+    min_score = find_min_score(max_chance, len(testable))
     min_rises = MIN_SIMULATED_RISES if is_simulated else MIN_RISES
     decays = []
     for series in testable:
@@ -67,29 +75,41 @@ def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance
     return named
 
 
-def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
-    points, count = series.points, len(series.points)
-    rankings = series.list_rankings()
+def find_min_score(max_chance: float, series_count: int) -> float:
+    """The score that chance alone exceeds so rarely, in any of that many series."""
+    return -NormalDist().inv_cdf(max_chance / (SHAPE_COUNT * max(1, series_count)))
+
+
+def iter_splits(count: int) -> Iterator[Split]:
+    """The places at which a rise may begin in a series of so many points."""
     beginnings = {0, *EARLY_BEGINNINGS, *(round(share * count) for share in BEGINNING_SHARES), count - MIN_GROUP_SIZE}
-    for beginning in sorted(beginnings) if rankings else ():
+    for beginning in sorted(beginnings):
         before_count = beginning or max(MIN_GROUP_SIZE, count // 5)
         after_count = max(MIN_GROUP_SIZE, (count - beginning) // 4)
-        if before_count < MIN_GROUP_SIZE or before_count + after_count > count:
-            continue
+        if before_count >= MIN_GROUP_SIZE and before_count + after_count <= count:
+            yield Split(beginning, before_count, after_count)
 
+
+def score_shapes(rankings: Sequence[Sequence[float]], beginning: int) -> float:
+    """How clearly one of these series follows one of the shapes with that beginning."""
+    # A leak that is there from the start may become large only once the stores have filled.
+    count = len(rankings[0])
+    shapes = [list(range(count))]
+    if beginning:
+        shapes.append([max(0, index - beginning + 1) for index in range(count)])
+        shapes.append([int(index >= beginning) for index in range(count)])
+    return max(score_association(shape, values, are_in_order=True) for shape in shapes for values in rankings)
+
+
+def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
+    points, rankings = series.points, series.list_rankings()
+    for split in iter_splits(len(points)) if rankings else ():
         # A size carries its past with it, so only its latest values say where a rise began.
-        first = before_count - MIN_GROUP_SIZE if series.key.figure in SIZES else 0
-        before, after = points[first:before_count], points[-after_count:]
-        if not _is_large(series, before, after, min_rise):
-            continue
-
-        # A leak that is there from the start may become large only once the stores have filled.
-        shapes = [list(range(count))]
-        if beginning:
-            shapes.append([max(0, index - beginning + 1) for index in range(count)])
-            shapes.append([int(index >= beginning) for index in range(count)])
-        score = max(score_association(shape, values, are_in_order=True) for shape in shapes for values in rankings)
-        yield Decay(series, before, after, score, _measure_late_rise(series, before, points[beginning:]))
+        first = split.before_count - MIN_GROUP_SIZE if series.key.figure in SIZES else 0
+        before, after = points[first : split.before_count], points[-split.after_count :]
+        if _is_large(series, before, after, min_rise):
+            rise_per_s = _measure_late_rise(series, before, points[split.beginning :])
+            yield Decay(series, before, after, score_shapes(rankings, split.beginning), rise_per_s)
 
 
 def _is_large(series: CostSeries, before: Sequence[Point], after: Sequence[Point], min_rise: float) -> bool:

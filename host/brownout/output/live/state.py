@@ -31,7 +31,7 @@ from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...protocols.votes import VoteStep
 from ...subject_table import find_subject
 from ..report.convergence import describe_headline_figures
-from ..report.cost_text import list_decay_remarks
+from ..report.cost_text import describe_degradations, list_decay_remarks
 from ..report_part import LiveSection, ReportPart
 from ..story.words import ShortNames
 from .site_links import site_fault_rules
@@ -47,7 +47,7 @@ NEWS_KINDS = (
     "figures",
     "violation",
     "mishap",
-    "remark",
+    "observed",
     "outlook",
     "degraded",
 )
@@ -190,8 +190,8 @@ class LiveState:
         self.update_findings(verdict.get("checks", ()))
         if (first := verdict.get("first")) and first["at_s"] is not None and self.firmware is None:
             self.on_news({**first, "type": "violation"})  # a short run, or one that is over, has left no news
-        if costs := verdict.get("metrics", {}).get("costs"):
-            self.run["remarks"] = list_decay_remarks(costs["decays"])
+        if verdict.get("metrics", {}).get("costs"):
+            self.run["remarks"] = describe_degradations(verdict)
         self._conflicts.clear()
         for check in verdict.get("checks", ()):
             if check["verdict"] == "invalid":
@@ -216,7 +216,7 @@ class LiveState:
         elif news["type"] == "decay":
             for remark in list_decay_remarks(news["decays"]):
                 self.run["remarks"] = [*self.run["remarks"], remark]
-                self._add_log_line(at_ns, "", "remark", remark)
+                self._add_log_line(at_ns, "", "observed", remark)
         elif news["type"] == "outlook":
             self.run["why_not_valid"] = None if news["can_be_valid"] else news["text"]
             self._add_log_line(at_ns, "", "outlook", news["text"])

@@ -9,17 +9,17 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER
-from ...measuring.comparing.limits import CANNOT_BE_TOLD, NO_WORSE, WORSE, is_beyond_limit
+from ...measuring.comparing.limits import CANNOT_BE_TOLD, NO_WORSE, WORSE, is_beyond_limit, is_unchanged
 from ...measuring.metrics.metric_table import FAULT, RUN, STRETCH, find_metric
 from ...util.plurals import format_count
 from .convergence import NO_VALUE, Table, format_number, mark_figure, pick_shown_error
 
 HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
 BETTER = "better"
-SAMPLE_NOUNS = {RUN: "run", FAULT: "fault", STRETCH: "stretch"}
+SAMPLE_NOUNS = {RUN: "run", FAULT: "fault", STRETCH: "interval"}
 MIN_TOLD_PERCENT = 5  # a smaller change is left to the table
 MAX_TOLD_CHANGES = 2  # of each sort
-NIGHTS_NOTE = "the intervals cover the faults and stretches of these runs, and not what differs from run to run"
+NIGHTS_NOTE = "the 95 % intervals cover the scatter within these runs, and not what differs from run to run"
 
 
 def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
@@ -69,7 +69,7 @@ def _format_changes(row: Mapping[str, Any], *keys: str) -> str:
 
 
 def name_result(row: Mapping[str, Any]) -> str:
-    if row["result"] == NO_WORSE and _is_worth_telling(row) and _is_better(row):
+    if row["result"] == NO_WORSE and is_worth_telling(row) and _is_better(row):
         return BETTER
     if row["result"] == CANNOT_BE_TOLD and not row["better"]:
         return "not judged"
@@ -83,7 +83,7 @@ def tabulate(comparison: Mapping[str, Any], rows: Sequence[Mapping[str, Any]]) -
 def _format_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> list[str]:
     old_count, new_count = (len(row["values"][side]) for side in ("before", "after"))
     counts = str(old_count) if old_count == new_count else f"{old_count} and {new_count}"
-    noun = SAMPLE_NOUNS[row["over"]] if counts == "1" else row["over"]
+    noun = SAMPLE_NOUNS[row["over"]] + ("" if counts == "1" else "s")
     return [
         ", ".join(
             filter(None, [name_row(comparison, row), row["unit"], "higher is better" * (row["better"] == HIGHER)])
@@ -101,7 +101,7 @@ def _is_better(row: Mapping[str, Any]) -> bool:
     return bool((row["shift"] > 0) == (row["better"] == HIGHER))
 
 
-def _is_worth_telling(row: Mapping[str, Any]) -> bool:
+def is_worth_telling(row: Mapping[str, Any]) -> bool:
     return bool(row["moved"] and abs(row["shift"]) > MIN_TOLD_PERCENT / 100 * abs(row["before"]["typical"]))
 
 
@@ -119,9 +119,9 @@ def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
             rows_by_sort["looks worse"].append(row)
         elif row["result"] == WORSE:
             rows_by_sort[WORSE].append(row)
-        elif _is_worth_telling(row) and row["better"] and _is_better(row):
+        elif is_worth_telling(row) and row["better"] and _is_better(row):
             rows_by_sort[BETTER].insert(0, row)  # the best row comes last
-        elif _is_worth_telling(row):
+        elif is_worth_telling(row):
             rows_by_sort["changed"].append(row)
     return [
         (sort, describe_change(comparison, row))
@@ -132,6 +132,8 @@ def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 def describe_no_change(comparison: Mapping[str, Any]) -> str:
     """What stands in the place of the changes if there are none."""
+    if comparison["metrics"] and all(map(is_unchanged, comparison["metrics"])):
+        return "every metric has the same values in the candidate as in the baseline"
     if comparison["too_few"] and all(row["low"] is None for row in comparison["metrics"]):
         return str(comparison["too_few"])
     return "no metric changed significantly"

@@ -43,8 +43,8 @@ UNDER_LOAD_TEXT = "under load"  # in place of a catch-up that a request may have
 NO_VALUE, NOBODY_BEHIND = "–", "nobody behind"
 MIN_SHOWN_ERROR_MS = 10
 MARKS_NOTE = (
-    "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a figure"
-    " whose error has no bound. “*” marks a figure that another fault cut into."
+    "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a value"
+    " whose error has no bound. “*” marks a value that another fault cut into."
 )
 COLUMN_MEANINGS = {
     ONSET_DOWNTIME: "how long clients were not served when the fault began or ended",
@@ -189,13 +189,18 @@ def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
     return _format_estimate(figure, statistic, digits)
 
 
+def is_only_upper_bound(figure: Figures, statistic: str) -> bool:
+    """Whether the `median` or the `mean` of several runs may as well be zero."""
+    return _is_within_error(figure[statistic], figure) and not figure.get("more_than")
+
+
 def format_figure_with_interval(figure: Figures, statistic: str) -> str:
     """Like `format_figure`, with the interval of the runs if they have one: `170 [150, 210]`."""
     text = format_figure(figure, statistic, 3)
     if figure["low"] is None:
         return text
     # An upper bound is shown only if it holds for the whole interval, which then adds nothing to it.
-    if _is_within_error(figure[statistic], figure) and not figure.get("more_than"):
+    if is_only_upper_bound(figure, statistic):
         bound, _ = _find_known_bound(figure[statistic], figure)
         if figure["high"] is not None and figure["high"] <= bound:
             return text

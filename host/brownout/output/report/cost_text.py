@@ -9,11 +9,13 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
+from ...checkers.analysis.run.own_metrics import gather_measures
 from ...checkers.analysis.service.waiting import GOSSIP, LOG
 from ...measuring.degradation.cost_table import OWN, RECEIVED, UPTIME
+from ...measuring.degradation.own_series import OwnDegradation, find_own_degradations
 from ...measuring.metrics.metric_table import ERASES, JOURNAL, LATENCY, MEMORY, MESSAGES, SPREAD, SUSPICIONS, TRAFFIC
 from ...util.plurals import join_names
-from .convergence import format_ms
+from .convergence import format_ms, format_number
 
 FIGURE_NAMES = {
     LATENCY: "latency",
@@ -85,8 +87,26 @@ def describe_spending(costs: Mapping[str, Any] | None) -> str:
     amounts = {MEMORY: spent["memory_bytes"], JOURNAL: fill, ERASES: erases, TRAFFIC: spent.get("calm_bytes_per_s")}
     amounts[SUSPICIONS] = None  # they are read with the messages
     if unfollowed := [FIGURE_NAMES[figure] for figure in costs["not_followed"] if amounts.get(figure, True)]:
-        parts.append(f"too few readings between the faults to tell a decay of {join_names(unfollowed)}")
+        parts.append(f"too few readings between the faults to tell a degradation of {join_names(unfollowed)}")
     return "; ".join(parts)
+
+
+def describe_degradations(verdict: Mapping[str, Any]) -> list[str]:
+    """A sentence for each cost, and for each series of the user's check, that has got worse over the run."""
+    costs = verdict.get("metrics", {}).get("costs")
+    if not costs or costs["decays"] is None:
+        return []
+    own_degradations = find_own_degradations(gather_measures(verdict.get("checks", ())))
+    return [*list_decay_remarks(costs["decays"]), *map(_describe_own_degradation, own_degradations)]
+
+
+def _describe_own_degradation(degradation: OwnDegradation) -> str:
+    name, unit, before, after = degradation
+    first_value, last_value = (f"{format_number(level.value, 3)} {unit}".rstrip() for level in (before, after))
+    return (
+        f"Your metric `{name}` {'grew' if after.value > before.value else 'fell'} from {first_value}"
+        f" at {format_roughly(before.at_s)} into the run to {last_value} at {format_roughly(after.at_s)}."
+    )
 
 
 def list_decay_remarks(decays: Sequence[Mapping[str, Any]] | None) -> list[str]:

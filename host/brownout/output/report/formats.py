@@ -23,7 +23,7 @@ from ...verdicts import build_metrics, load_verdict
 from ...verdicts.streaming.stored import is_long_run, load_current_verdict
 from ..story import Story, read_story
 from . import convergence, evidence
-from .cost_text import describe_spending, list_decay_remarks
+from .cost_text import describe_degradations, describe_spending
 from .mishaps import describe_judged_share, mishap_table
 from .page import MAX_EVIDENCE_ROWS
 from .time_format import format_back_after
@@ -178,7 +178,7 @@ def _render_markdown(run_folder: Path, verdict: VerdictDocument, analysis: dict[
     if (story := read_story(verdict, run_folder)) is not None:
         parts += _markdown_story(story)
     if costs := verdict["metrics"].get("costs"):
-        parts += map(_markdown_cell, list_decay_remarks(costs["decays"]))
+        parts += map(_markdown_cell, describe_degradations(verdict))
         parts += [f"Spent: {_markdown_cell(spent_text)}."] if (spent_text := describe_spending(costs)) else []
     if judged_text := describe_judged_share(verdict):
         parts.append(f"Judged: {_markdown_cell(judged_text)}.")
@@ -200,7 +200,7 @@ def _render_markdown(run_folder: Path, verdict: VerdictDocument, analysis: dict[
     if any(re.search(r"[>≤?]", section) for section in figure_sections):
         parts.append(f"In these tables, {convergence.MARKS_NOTE}")
     parts += _markdown_sections(_incident_tables(verdict))
-    parts.append(f"The charts and the other figures are in {REPORT}, and in `brownout report --format json`.")
+    parts.append(f"The charts and the other metrics are in {REPORT}, and in `brownout report --format json`.")
     return "\n\n".join(parts)
 
 
@@ -244,7 +244,7 @@ def _figure_tables(verdict: VerdictDocument, analysis: dict[str, Any]) -> list[T
     return [
         ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),
         ("Convergence after each fault", *convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)),
-        ("Figures of the whole run", ("Figure", "Value"), whole_run),
+        ("Metrics of the whole run", ("Figure", "Value"), whole_run),
         ("Median times", ("Figure", "Median", "Count"), medians),
     ]
 

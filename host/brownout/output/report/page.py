@@ -28,7 +28,7 @@ from ..story.commands import advise_on_violation, list_next_commands, suggest_re
 from ..story.steps import select_steps
 from . import convergence, evidence, outage_text, picture, templates, timelines
 from .consoles import console_excerpts
-from .cost_text import describe_spending, list_decay_remarks
+from .cost_text import describe_degradations, describe_spending
 from .fault_sections import create_fault_linker, list_fault_sections
 from .mishaps import describe_judged_share, mishap_table
 from .narrative import describe_run
@@ -39,7 +39,7 @@ VERDICT_SENTENCES = {
     "invalid": "A guarantee was violated.",
     "unknown": "No violation was found, but the record is too incomplete to rule one out.",
 }
-MOCK_BENCH_SENTENCE = " This bench is a mock, so its figures are not those of real boards."
+MOCK_BENCH_SENTENCE = " This bench is a mock, so its metrics are not those of real boards."
 # The next height of each boot; the SQL equivalent of `implied_next_height` in checkers/analysis/run/run.py.
 NEXT_HEIGHTS_QUERY = """
 SELECT board, boot, max(CASE WHEN kind = 'boot' OR kind LIKE '%standing' THEN CAST(fields->>'next_height' AS BIGINT)
@@ -89,7 +89,7 @@ def render_run_page(
         verdict=verdict,
         checks=checks,
         outage_sentences=outage_text.list_outage_sentences(verdict.get("metrics", {})),
-        decay_remarks=list_decay_remarks(costs and costs["decays"]),
+        decay_remarks=describe_degradations(verdict),
         spending=describe_spending(costs),
         summary=describe_verdict(verdict, run.manifest.expects) + MOCK_BENCH_SENTENCE * run.manifest.is_mock_bench,
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),

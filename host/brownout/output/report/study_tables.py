@@ -16,13 +16,14 @@ from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...measuring.metrics.kind_metrics import divide_by_kind, list_shown_kinds
 from ...measuring.metrics.metric_table import metric_label, name_kind_metric
 from ...util.plurals import format_count
-from .convergence import NO_VALUE, Table, format_figure_with_interval, format_number, name_figure
+from .convergence import NO_VALUE, Table, format_figure_with_interval, format_number, is_only_upper_bound, name_figure
 
 MAX_COLUMN_VALUES = 4  # a key with more values goes into the rows of a table
 KEY_LABELS = {"timing.gossip_fanout": "fan-out"}
 UNIT_BY_SUFFIX = {"per_s": "per s", "percent": "%", "ms": "ms", "s": "s"}
 COUNTED_THINGS = (BOARDS, "voters", "learners")
 WHOLE_RUN = "whole run"
+DOWNTIME = "downtime_ms"
 MEDIAN, MEAN = "median", "mean"
 STATISTIC_TABLES = {MEDIAN: "metrics", MEAN: "means"}  # where a cell has each
 Summary = Mapping[str, Any]
@@ -162,6 +163,16 @@ def _divide(summary: Summary, name: str) -> list[str]:
     if any(name in summary.get(table, ()) for table in ("own_metrics", "formulas", "labels")):
         return []
     return divide_by_kind(name, summary["metrics"])
+
+
+def drop_bounded_downtime(summary: Summary) -> Summary:
+    """Takes the downtime from the main metrics if it is only an upper bound everywhere: no request met an outage."""
+    names = _divide(summary, DOWNTIME) or [DOWNTIME]
+    figures = [cell["metrics"][name] for cell in summary["cells"] for name in names if name in cell["metrics"]]
+    other_names = [name for name in summary["main_metrics"] if name != DOWNTIME]
+    if other_names and all(is_only_upper_bound(figure, MEDIAN) for figure in figures):
+        return {**summary, "main_metrics": other_names}
+    return summary
 
 
 def answer_table(summary: Summary) -> tuple[str, Table]:

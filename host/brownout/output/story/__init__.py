@@ -19,7 +19,7 @@ from ...history.documents import read_manifest, read_plan
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind, Remedy
 from ...history.folder import PLAN, TRIALS_KEY, read_faults
-from ...history.types import History
+from ...history.types import DEGRADATION_CHECK, History
 from ...history.verdict import FindingFields, VerdictDocument
 from .causes import add_path, build_last_changes, describe_enough_faults, read_causes, tell_fault
 from .clock import RunClock
@@ -75,6 +75,8 @@ class Story:
         """`lost data`, `contradiction`, or `missed deadline, but no lost data was found`."""
         if self.kind is None:
             return ""
+        if self.check == DEGRADATION_CHECK:
+            return "degradation over the run"
         if self.kind is FindingKind.LOST:
             return KIND_TITLES[self.kind]
         title = KIND_TITLES[self.kind]

@@ -17,6 +17,7 @@ from ...history.documents import read_manifest, read_plan
 from ...history.finding_kinds import FindingKind, Remedy
 from ...history.folder import PLAN
 from ...history.integrity import read_json_object
+from ...history.types import DEGRADATION_CHECK
 from ...subject_table import find_subject
 from . import Story
 
@@ -57,6 +58,8 @@ def move_remedy_to_advice(story: Story, outage_remedy: str) -> Story:
 
 def list_next_commands(story: Story, folder: Path) -> dict[str, str]:
     """Label -> shell command, for those of `shrink` and `replay` that work on this run."""
+    if story.check == DEGRADATION_CHECK:
+        return {}
     plan = read_plan(folder) if (folder / PLAN).exists() else {}
     commands = {}
     can_shrink = plan.get("boards") and not is_outdated(folder)

@@ -54,6 +54,7 @@ class Lookout(PieceCutter):
         self._can_judge_in_pieces = can_judge_in_pieces(plan)
         self._whole_run_event_count = 0  # when those last looked
         self._has_lasting_faults = has_lasting_faults(plan)
+        self._waiting_since_ns: int | None = None  # the end of the first look that has found the record incomplete
         self._reported_checks: set[str] = set()
         self._reported_faults: set[str] = set()
         self._mishap_news = MishapNews()
@@ -110,13 +111,15 @@ class Lookout(PieceCutter):
         ]
         self._reported_checks.update(check.name for check in violated)
         news = [*describe_violations(run, run.times.convert_times(list(map(check_to_json, violated))))]
-        is_overdue = until_ns - max(self.judged_until_ns, run.zero_ns) > MAX_WAIT_NS
+        if self._waiting_since_ns is None:
+            self._waiting_since_ns = max(until_ns, run.zero_ns)
+        is_overdue = until_ns - self._waiting_since_ns > MAX_WAIT_NS
         news += self._describe_faults(run, is_overdue) if is_complete or is_overdue else ()
         news += self._mishap_news.report(run, checks, is_final=is_settled or is_overdue)
         if is_settled or is_overdue:
             news += self._decay_news.report(run)
             self._totals |= {name: total for name, total in run.piece.totals.items() if name.startswith(STATE_PREFIX)}
-            self.judged_until_ns = until_ns
+            self.judged_until_ns, self._waiting_since_ns = until_ns, None
             self._forget_before(full_run, until_ns)
         return news
 

@@ -30,11 +30,12 @@ from ...history.integrity import OPERATIONS, VERDICT
 from ...history.on_demand import open_history
 from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
-from ...history.types import IN_PROGRESS_KEY
+from ...history.types import DEGRADATION_CHECK, IN_PROGRESS_KEY
 from ...history.verdict import VerdictDocument
 from ...measuring.metrics.node_traffic import node_metrics
 from ...protocols.code_ban import ban_check_files
 from .. import add_warnings, check_history, load_verdict
+from ..degradation import check_degradation, is_degradation_checked
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow
 
@@ -116,6 +117,10 @@ def finish_judging(folder: Path, plan: Mapping[str, Any], judge: Judge, reader: 
         document["metrics"] |= node_metrics(with_operations)
     if folder_rows := [row for row in rows if row.needs is Needs.FOLDER]:
         checks += run_excusing_surroundings(run, partial(run_rows, folder_rows))
+    if is_degradation_checked(last_run):  # only now are the metrics of the user's check known
+        document["checks"] = [check for check in document["checks"] if check["name"] != DEGRADATION_CHECK]
+        other_checks: list[Mapping[str, Any]] = [*document["checks"], *map(vars, checks)]
+        checks.append(check_degradation(document["metrics"].get("costs"), document["metrics"]["faults"], other_checks))
     entries = last_run.times.convert_times(list(map(check_to_json, checks)))
     first = choose_first(document["first"], describe_first_violation(lambda: run, entries))
     entries = [*document["checks"], *entries]

@@ -1,9 +1,9 @@
 """A process that judges a run while its host records it. It reads only the folder, so it cannot delay the run.
 
-    python -m brownout.verdicts.streaming.worker lookout|judge FOLDER
+    python -m brownout.verdicts.streaming.worker lookout|sparse-lookout|judge FOLDER
 
-Both append their news to news.jsonl. The judge also writes verdict.json, once the host has closed the run and said so
-on its standard input. Either ends as soon as that input does.
+All append their news to news.jsonl. The judge also writes verdict.json, once the host has closed the run and said so
+on its standard input. Each ends as soon as that input does.
 """
 
 from __future__ import annotations
@@ -33,6 +33,8 @@ from .stored import STEP_NS, finish_judging, is_long_run
 POLL_INTERVAL_S = 0.1
 MAX_REST_S = 2.0  # after a look, the lookout rests twice as long as it worked, up to this
 MAX_EVENTS_PER_LOOK = WINDOW_EVENTS // 4
+MAX_SPARSE_STEP_NS, MAX_FAULT_WAIT_NS = 120_000_000_000, 60_000_000_000  # of simulated time
+MAX_SPARSE_PAUSE_S = 15.0  # of real time, for a slow simulation
 
 
 def _iter_progress(folder: Path, is_closed: threading.Event) -> Iterator[RunProgress]:
@@ -49,22 +51,51 @@ def _append_news(folder: Path, news: Iterable[Mapping[str, Any]]) -> None:
         file.write("".join(json.dumps(entry) + "\n" for entry in news).encode())
 
 
-def keep_lookout(folder: Path, is_closed: threading.Event) -> None:
+class SparsePace:
+    """Says when to look at a simulated run, which records a minute within seconds.
+
+    Each look judges some time before its own again, so few long looks cost far less than many short ones.
+    """
+
+    def __init__(self, began_ns: int) -> None:
+        self._began_ns = self._looked_ns = began_ns
+        self._looked_s = time.monotonic()
+
+    def is_look_due(self, lookout: Lookout, now_ns: int) -> bool:
+        """The steps double from look to look, so that an early violation is told early."""
+        step_ns = min(self._looked_ns - self._began_ns, MAX_SPARSE_STEP_NS)
+        is_due = now_ns - self._looked_ns >= step_ns or time.monotonic() - self._looked_s >= MAX_SPARSE_PAUSE_S
+
+        # While a fault holds up events, a look would have to be repeated.
+        settled_ns = now_ns - DELIVERY_NS
+        is_between_faults = lookout.window.start_of_faults_ns(settled_ns) == settled_ns
+        is_between_faults &= lookout.window.start_of_faults_ns(now_ns) == now_ns
+        is_overdue = now_ns - self._looked_ns >= step_ns + MAX_FAULT_WAIT_NS
+        return (is_due and is_between_faults) or is_overdue
+
+    def note_look(self, now_ns: int) -> None:
+        self._looked_ns, self._looked_s = now_ns, time.monotonic()
+
+
+def keep_lookout(folder: Path, is_closed: threading.Event, is_sparse: bool = False) -> None:
     manifest, plan = read_manifest_and_plan(folder)
     now_ns = began_ns = manifest["began_ns"]
     reader, lookout = RecordReader(folder, began_ns, is_growing=True), Lookout(manifest, plan)
+    pace, event_count = SparsePace(began_ns), 0
     for progress in _iter_progress(folder, is_closed):
         lookout.manifest, lookout.gaps = manifest | progress.facts, progress.gaps
-        started_s, event_count = time.process_time(), 0
+        started_s = time.process_time()
         while now_ns < progress.recorded_ns:
             now_ns = min(now_ns + STEP_NS, progress.recorded_ns)
             lookout.window.add(recorded := reader.read_until(now_ns))
             event_count += max(len(recorded.events), len(recorded.operations))
-            if now_ns == progress.recorded_ns or (lookout.may_forget and event_count >= MAX_EVENTS_PER_LOOK):
+            is_due = now_ns == progress.recorded_ns and (not is_sparse or pace.is_look_due(lookout, now_ns))
+            if is_due or (lookout.may_forget and event_count >= MAX_EVENTS_PER_LOOK):
                 news, event_count = lookout.look(now_ns, progress.surveyed_ns >= now_ns - DELIVERY_NS), 0
                 judged_s = (now_ns - DELIVERY_NS - began_ns) / 1e9
                 news.append({"type": "judged", "at_s": judged_s, "waiting_checks": lookout.waiting_checks})
                 _append_news(folder, news)
+                pace.note_look(now_ns)
         rest_s = 2 * (time.process_time() - started_s)
         is_closed.wait(min(MAX_REST_S, rest_s) if lookout.may_forget else rest_s)  # otherwise each look takes longer
 
@@ -130,9 +161,12 @@ def main(role: str, folder: str) -> None:
         os._exit(0)
 
     threading.Thread(target=follow_host, daemon=True).start()
-    os.nice({"lookout": 2, "judge": 10}[role])
+    os.nice(10 if role == "judge" else 2)
     with raise_gc_threshold():
-        {"lookout": keep_lookout, "judge": judge_while_recorded}[role](Path(folder), is_closed)
+        if role == "judge":
+            judge_while_recorded(Path(folder), is_closed)
+        else:
+            keep_lookout(Path(folder), is_closed, is_sparse=role == "sparse-lookout")
 
 
 if __name__ == "__main__":

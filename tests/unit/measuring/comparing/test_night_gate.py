@@ -7,8 +7,9 @@ from random import Random
 import pytest
 from brownout.checkers.analysis.stats.change import estimate_change, find_student_chance
 from brownout.checkers.analysis.stats.distribution import Figure
+from brownout.cli.compare import select_shown_rows
 from brownout.cli.compare_gate import judge_comparison
-from brownout.measuring.comparing.groups import Trial
+from brownout.measuring.comparing.groups import Groups, Trial
 from brownout.measuring.comparing.run_setups import Setup, list_differences
 from brownout.measuring.comparing.samples import list_run_samples
 from brownout.measuring.metrics.metric_table import EXTREME, RUN, find_metric
@@ -49,6 +50,28 @@ def test_harmless_change_passes_and_so_does_a_repetition():
     exit_codes = [judge_trials([draw_trial(seed)], [draw_trial(seed, 1)]).exit_code for seed in range(10)]
     assert exit_codes == [0] * 10
     assert judge_trials([draw_trial(1, count=2)], [draw_trial(1, count=2)], 0).exit_code == 0
+
+
+@pytest.mark.parametrize(
+    ("name", "ratio", "exit_code"),
+    [("recovery_after_split_ms", 1.7, 0), ("recovery_after_split_ms", 2.2, 3), ("recovery_ms", 1.7, 3)],
+)
+def test_one_kind_of_fault_may_be_half_as_bad_again_by_luck(name, ratio, exit_code):
+    before = [Trial(seed, ["valid"], {("", name): Figure(100)}) for seed in range(8)]
+    after = [Trial(seed, ["valid"], {("", name): Figure(100 * ratio * 3 ** (-1) ** seed)}) for seed in range(8)]
+    assert judge_trials(before, after).exit_code == exit_code
+
+
+def test_terminal_shows_what_blocks_a_pass_before_the_main_metrics_and_no_unchanged_rows():
+    def make_run(factor):
+        figures = {("", name): Figure(1000 * factor if index < 17 else 1000) for index, name in enumerate(NAMES[::-1])}
+        return [Trial(1, ["valid"], {key: value._replace(is_uncertain=True) for key, value in figures.items()})]
+
+    groups = Groups("folder", {}, {})
+    shown = select_shown_rows(compare_trials(make_run(1), make_run(2))["metrics"], groups)
+    assert [row["doubt"] for row in shown] == ["looks worse"] * 15
+    identical = compare_trials(make_run(1), make_run(1))
+    assert (select_shown_rows(identical["metrics"], groups), judge_comparison(identical).caveats) == ([], [])
 
 
 def test_metric_with_too_few_pairs_is_named_first():

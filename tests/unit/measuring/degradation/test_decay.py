@@ -3,14 +3,18 @@
 import json
 import re
 import subprocess
+from dataclasses import replace
 from random import Random
 
 import pytest
+from brownout import plan
 from brownout.checkers.analysis.run.run import Run
+from brownout.execution.recording.tap_header import MESSAGE, RECORD_HEADER
 from brownout.history.folder import load_history
 from brownout.labs.simulated import cost_meter
 from brownout.labs.simulated.runs import simulate
 from brownout.labs.simulated.testbed import SimTestbed
+from brownout.labs.traffic_meter import TrafficMeter
 from brownout.measuring.degradation.cost_series import list_cost_series
 from brownout.measuring.degradation.cost_table import (
     COUNT,
@@ -31,7 +35,7 @@ from cli_runner import run_brownout
 from drawn_decays import Decay, draw_decay, find_decays, is_named, plan_soak, simulate_night
 from long_campaigns import look_out, record_run
 from patched_firmware import copy_and_patch_firmware
-from sim_runner import SIM_RIG
+from sim_runner import SIM_RIG, parse_campaign_text
 
 LEAK = ("core/node.py", "        self.now_ms = now_ms\n        for protocol in", """        self.now_ms = now_ms
         if self.board == 2:
@@ -150,6 +154,28 @@ def test_spending_of_real_boards_adds_up_over_their_boots(root, tmp_path):
     assert spent["erases_per_hour"]["value"] == pytest.approx(max(rates), rel=0.01)
 
 
+@pytest.mark.rest
+@pytest.mark.parametrize("growth", [0, 2])
+def test_bytes_that_the_host_taps_are_followed(growth):
+    """The simulator's own readings give way to a tap in which each board sends 400 bytes a second, and b2 ever more."""
+    history = simulate_night(plan(parse_campaign_text(QUIET_NIGHT), SIM_RIG, 1))
+    meter = TrafficMeter({"b1": 1, "b2": 2, "b3": 3}, 0)
+    for step in range(1400):
+        sizes = {0: 99, 1: 40, 2: round(40 * (1 + growth * step / 1300)), 3: 40}
+        records = (RECORD_HEADER.pack(MESSAGE, step * 10**8, *entry) + bytes(entry[1]) for entry in sizes.items())
+        meter.count_records(b"".join(records))
+    manifest = {**history.manifest, "cost_readings": {}, "traffic_readings": meter.lines}
+    costs = measure_costs(Run(replace(history, manifest=manifest)))
+    assert costs["spent"]["calm_bytes_per_s"]["value"] == pytest.approx(400 + 200 * growth, rel=0.03)
+    assert [(decay["figure"], decay["board"]) for decay in costs["decays"]] == [("traffic", "b2")] * bool(growth)
+
+
+def test_tapped_readings_of_a_day_are_few():
+    meter = TrafficMeter({f"b{number}": number for number in range(1, 6)}, 0)
+    meter.count_records(RECORD_HEADER.pack(MESSAGE, 86_400 * 10**9, 1, 0))
+    assert len(meter.lines) < 30_000 and int(meter.lines[-1].split()[0]) > 86_000 * 10**9
+
+
 def test_readings_of_a_night_are_bounded():
     class Engine:
         now_ns, calls = 0, []
@@ -177,7 +203,7 @@ def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp
     folder = record_run(QUIET_NIGHT, 1, tmp_path, firmware=copy_and_patch_firmware(tmp_path / "leaky", *LEAK))
     printed = run_brownout("check", str(folder), folder=tmp_path, code=0).stdout
     assert re.search(
-        r"^remark +The memory in use on b2 grew from [^\n]*\nspent +journal at most", printed, re.MULTILINE
+        r"^observed +The memory in use on b2 grew from [^\n]*\nspent +journal at most", printed, re.MULTILINE
     )
     assert "Node.trail` grew most." in printed
     run_brownout("report", str(folder), folder=tmp_path, code=0)
@@ -192,14 +218,18 @@ def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp
 
 @pytest.mark.long
 @pytest.mark.parametrize(("is_leaky", "duration_s", "exit_code"), [(True, 130, 1), (False, 90, 0), (False, 20, 3)])
-def test_one_key_makes_a_degradation_a_violation(tmp_path, is_leaky, duration_s, exit_code):
+def test_one_key_makes_a_degradation_a_violation(tmp_path, capsys, is_leaky, duration_s, exit_code):
     campaign = QUIET_NIGHT.replace("130", str(duration_s)) + "[checks]\nallow_degradation = false\n"
     (tmp_path / "quiet.toml").write_text(campaign)
     options = ["--firmware", str(copy_and_patch_firmware(tmp_path / "leaky", *LEAK))] if is_leaky else []
     command = "run", "quiet.toml", "--rig", "sim", "--seed", "1", *options
-    run_brownout(*command, folder=tmp_path, code=exit_code)
+    printed = run_brownout(*command, folder=tmp_path, code=exit_code).stdout
     check = json.loads(next(tmp_path.glob("runs/*/verdict.json")).read_text())["checks"][-1]
     assert check["name"] == "degradation" and ("Node.trail" in check["detail"]) == is_leaky
+    if is_leaky:
+        assert "brownout shrink" not in printed
+        run_brownout("shrink", folder=tmp_path, code=2)
+        assert "takes the whole run" in capsys.readouterr().err
 
 
 @pytest.mark.long

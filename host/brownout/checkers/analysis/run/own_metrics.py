@@ -17,6 +17,7 @@ from ..stats.distribution import percentile
 LOWER, HIGHER = DIRECTIONS = ("lower", "higher")
 WORST, SUM, MEAN = COMBINATIONS = ("worst", "sum", "mean")  # how the values of several trials become one
 SAMPLE_COUNT = "sample_count"
+TIME_LABEL = "time, s"  # the `x_label` of a series over the run's time
 MAX_QUANTILES = 100
 MAX_POINTS = 10_000
 Measure = dict[str, Any]
@@ -49,6 +50,11 @@ def make_series(points: Any, unit: str, better: str | None, x_label: str) -> Mea
     if len(known) > MAX_POINTS:
         raise ValueError(f"the series has {len(known):,} points; allowed: up to {MAX_POINTS:,}")
     return {**make_measure(known[-1][1] if known else None, unit, better), "points": known, "x_label": str(x_label)}
+
+
+def gather_measures(checks: Iterable[Mapping[str, Any]]) -> dict[str, Measure]:
+    """Those of all checks of a verdict, by their names."""
+    return {name: measure for check in checks for name, measure in check.get("measures", {}).items()}
 
 
 def find_common_value(values: Sequence[Any]) -> Any:
