@@ -112,9 +112,8 @@ def _may_have_doubled(row: Mapping[str, Any], metric: Metric, allowed: float) ->
     if row["over"] == RUN or row["paired"] or (metric.part_of and not is_tail):
         return False
     # Not every sample of a tail lies in the slowest quarter, so the tail rises by less if that doubles.
-    return _bound_worsening(row)[1] > max(
-        allowed, _find_worsening_at(row, STRIKING_RATIO if is_tail else DOUBLED_RATIO)
-    )
+    ratio = STRIKING_RATIO if is_tail else DOUBLED_RATIO
+    return _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, ratio))
 
 
 def is_beyond_limit(row: Mapping[str, Any]) -> bool:

@@ -277,10 +277,8 @@ class _PieceGatherer:
             self._add(SeriesKey(SUSPICIONS), middle_ns, None, {COUNT: count, **load})
 
     def _add_tapped_traffic(self) -> None:
-        piece = self._run.piece
-        for until_ns, sent_bytes, board in iter_traffic_readings(
-            self._run.history.manifest, piece.from_ns, piece.until_ns
-        ):
+        manifest, piece = self._run.history.manifest, self._run.piece
+        for until_ns, sent_bytes, board in iter_traffic_readings(manifest, piece.from_ns, piece.until_ns):
             from_ns = until_ns - TRAFFIC_WINDOW_NS
             if self._is_calm(from_ns, until_ns):
                 request_count = self._count_requests_until(until_ns) - self._count_requests_until(from_ns)
