@@ -1,4 +1,4 @@
-"""The longer studies of the tutorials end as their pages say. test_manual.py runs the shorter commands."""
+"""The longer studies of the tutorial end as its page says. test_manual.py runs the shorter commands."""
 
 import csv
 from collections import defaultdict
@@ -10,12 +10,12 @@ from manual_examples import COMMANDS_TIMEOUT_S, code_blocks, run_commands, split
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)]
 
-TUTORIALS = Path(__file__).resolve().parents[3] / "docs" / "tutorials"
+PAGE = Path(__file__).resolve().parents[3] / "docs" / "tutorials/measure-convergence.md"
 
 
-def run_page(page, tags, folder):
-    """Runs the commands of the blocks with these tags, and returns what they printed."""
-    blocks = [block for tag, block in code_blocks(TUTORIALS / page, "sh") if tag in tags]
+def run_examples(names, folder):
+    """Runs the commands of the blocks that name these examples, and returns what they printed."""
+    blocks = [block for _tag, block in code_blocks(PAGE, "sh") if any(name in block for name in names)]
     results = run_commands([command for block in blocks for command in split_shell_commands(block)], folder)
     assert {code for code, _output, _seconds in results} == {0}, results
     return "".join(output for _code, output, _seconds in results)
@@ -30,7 +30,7 @@ def read_medians(study, metric, *settings):
 
 
 def test_loss_slows_the_line_more_and_averaging_keeps_a_third(tmp_path):
-    run_page("study-your-protocol.md", ("", "minutes"), tmp_path)
+    run_examples(("trickle", "averaging"), tmp_path)
     spread_ms = read_medians(tmp_path / "loss", "spread_ms", "network.topology", "network.loss_percent")
     added_ms = {topology: spread_ms[topology, "30"] - spread_ms[topology, "0"] for topology in ("line", "grid")}
     assert added_ms["line"] > 3 * added_ms["grid"]
@@ -38,6 +38,6 @@ def test_loss_slows_the_line_more_and_averaging_keeps_a_third(tmp_path):
 
 
 def test_study_of_faults_prints_the_table_of_its_page(tmp_path):
-    output = run_page("measure-convergence.md", ("minutes",), tmp_path)
-    (table,) = [block for tag, block in code_blocks(TUTORIALS / "measure-convergence.md", "text") if not tag]
+    output = run_examples(("catch-up-by-fault",), tmp_path)
+    (table,) = [block for tag, block in code_blocks(PAGE, "text") if not tag]
     assert set(table.splitlines()) <= set(output.splitlines()), output
