@@ -153,8 +153,9 @@ class CheckLimits:
         "a run may be `valid` although a fault found nothing to act on, or a `[[wait]]` timed out. `shrink` sets "
         "it, because fixed code may no longer send the message that showed the bug", False)
     allow_degradation: bool = declare(BOOLEAN,
-        "whether a run may be `valid` although a metric [grows over it](../guides/long-runs.md#decay), as memory does"
-        " with a leak. If it is false, `run` and `sweep` have the check `degradation`, which needs 90 s or more", True)
+        "whether a run may be `valid` although a metric [grows over it](../guides/long-runs.md#degradation), as"
+        " memory does with a leak. If it is false, `run` and `sweep` have the check `degradation`, which needs 90 s"
+        " or more", True)
     # fmt: on
 
 
