@@ -89,7 +89,7 @@ def keep_lookout(folder: Path, is_closed: threading.Event, is_sparse: bool = Fal
             now_ns = min(now_ns + STEP_NS, progress.recorded_ns)
             lookout.window.add(recorded := reader.read_until(now_ns))
             event_count += max(len(recorded.events), len(recorded.operations))
-            is_due = now_ns == progress.recorded_ns and (not is_sparse or pace.is_look_due(lookout, now_ns))
+            is_due = pace.is_look_due(lookout, now_ns) if is_sparse else now_ns == progress.recorded_ns
             if is_due or (lookout.may_forget and event_count >= MAX_EVENTS_PER_LOOK):
                 news, event_count = lookout.look(now_ns, progress.surveyed_ns >= now_ns - DELIVERY_NS), 0
                 judged_s = (now_ns - DELIVERY_NS - began_ns) / 1e9
