@@ -3,6 +3,7 @@
 from itertools import combinations, product
 
 import pytest
+from brownout.cli.compare_gate import judge_comparison
 from brownout.contracts import quiet
 from brownout.measuring.comparing.compare import compare_groups
 from brownout.measuring.comparing.groups import FOLDER, group_run_folders
@@ -122,13 +123,24 @@ def test_unchanged_nights_pass_and_a_catch_up_that_is_twice_as_slow_does_not(run
             groups = group_run_folders(dict.fromkeys(folders, ()), FOLDER, quiet)
             trials |= groups.trials
 
-    def name_regressions(pair, above_percent):
+    def compare_pair(pair, above_percent):
         sides = {str(folder): trials[str(folder)] for folder in pair}
-        document = compare_groups(groups._replace(trials=sides), above_percent)
-        return {row["metric"] for row in document["metrics"] if row["result"] == "worse"}
+        return compare_groups(groups._replace(trials=sides), above_percent)
+
+    def name_regressions(pair, above_percent):
+        return {row["metric"] for row in compare_pair(pair, above_percent)["metrics"] if row["result"] == "worse"}
 
     false_count = sum(bool(name_regressions(pair, 0)) for pair in combinations(plain, 2))
     found_count = sum("store_catch_up_after_cut_ms" in name_regressions(pair, 20) for pair in product(plain, slow))
     remark_count = sum("\nobserved" in printed for printed in (plain | slow).values())
     print(f"false: {false_count} of 105; found: {found_count} of 150; with a remark: {remark_count} of 25")
+    assert all(judge_comparison(compare_pair(pair, 20)).exit_code != 1 for pair in combinations(plain, 2))
     assert false_count <= 5 and found_count >= 143 and remark_count <= 1
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+def test_unchanged_hours_with_different_seeds_pass(run_night, tmp_path):
+    (tmp_path / "night.toml").write_text(CAMPAIGN.format(duration_s=3600) + RANDOM_FAULTS)
+    folders = [str(run_night(seed)[0]) for seed in (41, 42)]
+    run_brownout("compare", *folders, "--fail-above", "20%", folder=tmp_path, code=0)

@@ -73,18 +73,27 @@ def _looks_worse(row: Mapping[str, Any], metric: Metric, allowed: float) -> bool
     worsening = _find_worsening(row, "shift")
     if worsening <= allowed:
         return False
-    if row["low"] is None and metric.sampled != EXTREME:
+    if metric.sampled == EXTREME and row["low"] is None and not row["paired"]:
+        return False  # the longest times of different faults cannot be compared; the slow tail is tested instead
+    if row["within_error"] or _bound_worsening(row)[0] > allowed:
         return True
-    if row["over"] != RUN and row["metric"] == name_statistic(metric.part_of):  # a night has few samples of its tails
-        return True
-    least_worsening = _bound_worsening(row)[0]
-    if row["within_error"] or least_worsening > allowed:
-        return True
+    return worsening >= _find_worsening_at(row, _choose_doubted_ratio(row, metric))
 
-    # There are dozens of rows for single kinds of fault, each with few samples, so one of them is often half as bad
-    # again by luck. The same faults also count in the row of all kinds.
-    could_be_luck = row["metric"] in list_kind_metrics() and least_worsening <= 0
-    return worsening >= _find_worsening_at(row, DOUBLED_RATIO if could_be_luck else STRIKING_RATIO)
+
+def _choose_doubted_ratio(row: Mapping[str, Any], metric: Metric) -> float:
+    """How many times as bad a row must be to look worse, if chance could also explain that it is beyond the limit."""
+    if metric.sampled == EXTREME:
+        return STRIKING_RATIO
+    if row["over"] != RUN and row["metric"] == name_statistic(metric.part_of):
+        # A single run has few samples of its tails, and with other faults they scatter widely.
+        return 1.0 if row["paired"] else STRIKING_RATIO
+    if row["low"] is None:
+        return 1.0
+
+    # One of the dozens of rows for single kinds of fault is often half as bad again by luck. Its faults also count in
+    # the row of all kinds.
+    could_be_luck = row["metric"] in list_kind_metrics() and _bound_worsening(row)[0] <= 0
+    return DOUBLED_RATIO if could_be_luck else STRIKING_RATIO
 
 
 def _doubt_cases(row: Mapping[str, Any], metric: Metric) -> str | None:

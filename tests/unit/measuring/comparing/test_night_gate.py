@@ -52,6 +52,15 @@ def test_harmless_change_passes_and_so_does_a_repetition():
     assert judge_trials([draw_trial(1, count=2)], [draw_trial(1, count=2)], 0).exit_code == 0
 
 
+@pytest.mark.rest
+def test_unchanged_long_runs_with_different_seeds_pass_even_if_one_fault_took_far_longer():
+    names = {*FEW, "longest_downtime_ms"}
+    for seed in range(10):
+        before = draw_trial(seed, names=names, count=400)
+        after = draw_trial(seed + 100, worse="longest_downtime_ms", names=names, count=400)
+        assert judge_trials([before], [after]).exit_code == 0, seed
+
+
 @pytest.mark.parametrize(
     ("name", "ratio", "exit_code"),
     [("recovery_after_split_ms", 1.7, 0), ("recovery_after_split_ms", 2.2, 3), ("recovery_ms", 1.7, 3)],
