@@ -12,7 +12,16 @@ from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER
 from ...checkers.analysis.stats.confidence import MIN_VALUES
-from ..metrics.metric_table import EXTREME, FAULT, NEGLIGIBLE_CHANGES, RUN, Metric, list_kind_metrics, name_statistic
+from ..metrics.metric_table import (
+    ERASES,
+    EXTREME,
+    FAULT,
+    NEGLIGIBLE_CHANGES,
+    RUN,
+    Metric,
+    list_kind_metrics,
+    name_statistic,
+)
 from .groups import Groups
 
 DEFAULT_LIMIT_PERCENT = 20.0  # what the output shows without `--fail-above`
@@ -121,7 +130,9 @@ def _may_have_doubled(row: Mapping[str, Any], metric: Metric, allowed: float) ->
     if row["over"] == RUN or row["paired"] or (metric.part_of and not is_tail):
         return False
     # Not every sample of a tail lies in the slowest quarter, so the tail rises by less if that doubles.
-    ratio = STRIKING_RATIO if is_tail else DOUBLED_RATIO
+    # That of the rare flash erases scatters too much to rule this out in an hour, so it must also be beyond the limit.
+    is_tail_in_doubt = is_tail and (metric.figure != ERASES or _find_worsening(row, "shift") > allowed)
+    ratio = STRIKING_RATIO if is_tail_in_doubt else DOUBLED_RATIO
     return _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, ratio))
 
 
