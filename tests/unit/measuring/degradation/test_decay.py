@@ -218,18 +218,19 @@ def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp
 
 @pytest.mark.long
 @pytest.mark.parametrize(("is_leaky", "duration_s", "exit_code"), [(True, 130, 1), (False, 90, 0), (False, 20, 3)])
-def test_one_key_makes_a_degradation_a_violation(tmp_path, capsys, is_leaky, duration_s, exit_code):
+def test_one_key_makes_a_degradation_a_violation(tmp_path, capfd, is_leaky, duration_s, exit_code):
     campaign = QUIET_NIGHT.replace("130", str(duration_s)) + "[checks]\nallow_degradation = false\n"
     (tmp_path / "quiet.toml").write_text(campaign)
     options = ["--firmware", str(copy_and_patch_firmware(tmp_path / "leaky", *LEAK))] if is_leaky else []
     command = "run", "quiet.toml", "--rig", "sim", "--seed", "1", *options
-    printed = run_brownout(*command, folder=tmp_path, code=exit_code).stdout
+    run_brownout(*command, folder=tmp_path, code=exit_code)
     check = json.loads(next(tmp_path.glob("runs/*/verdict.json")).read_text())["checks"][-1]
     assert check["name"] == "degradation" and ("Node.trail" in check["detail"]) == is_leaky
     if is_leaky:
-        assert "brownout shrink" not in printed
+        printed = capfd.readouterr().out  # other firmware runs in a process of its own
+        assert "Degradation over the run" in printed and "brownout shrink" not in printed
         run_brownout("shrink", folder=tmp_path, code=2)
-        assert "takes the whole run" in capsys.readouterr().err
+        assert "takes the whole run" in capfd.readouterr().err
 
 
 @pytest.mark.long
