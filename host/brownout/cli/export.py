@@ -100,6 +100,7 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
     from ..history.documents import read_manifest
     from ..history.folder import TRIALS_FOLDER
     from ..history.runs import list_run_folders
+    from ..output.export.masked_run import open_masked_run
 
     exporter = importlib.import_module(f"brownout.output.export.{module_name}")
     path = require_output(out or Path(run.resolve().name + exporter.SUFFIX))
@@ -107,8 +108,8 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
         trial: path.with_name(f"{trial.name}-{path.name}") for trial in list_run_folders(run / TRIALS_FOLDER)
     }
     for folder, folder_path in (trial_paths or {run: path}).items():
-        with open_output(folder_path) as draft:
-            exporter.export(folder, draft)
+        with open_output(folder_path) as draft, open_masked_run(folder) as masked_folder:
+            exporter.export(masked_folder, draft)
         print_path(folder_path)
         if module_name in TABLE_FORMATS and (began_ns := read_manifest(folder).get("began_ns")):
             echo_line(f"its times in ns count from before flashing; the report's time 0 is at {began_ns} ns", err=True)

@@ -119,7 +119,7 @@ def test_masked_module_runs_and_counts_as_unchanged(seed):
 
 @pytest.mark.needs("micropython")
 @pytest.mark.long
-def test_bundle_masks_what_an_earlier_release_has_kept(tmp_path, monkeypatch):
+def test_outputs_mask_what_an_earlier_release_has_kept(tmp_path, monkeypatch, capsys):
     write_inputs(tmp_path, password=f"{MARK}-wifi")
     with monkeypatch.context() as earlier_release:
         earlier_release.setattr("brownout.history.passwords._list_spellings", lambda _passwords: [])
@@ -136,6 +136,15 @@ def test_bundle_masks_what_an_earlier_release_has_kept(tmp_path, monkeypatch):
     with tarfile.open(bundle) as archive:
         archive.extractall("unpacked", **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))
     assert main(["check", *map(str, Path("unpacked").iterdir())]) == main(["check", str(run)]) == 0
+
+    capsys.readouterr()
+    for arguments in list_calls(run):
+        if arguments[0] in ("export", "report") and "test" not in arguments:
+            assert main(arguments) != 70, arguments
+    outputs = [*(path for path in Path().iterdir() if path.is_file()), run / "report.html"]
+    assert {".csv", ".parquet", ".json"} <= {path.suffix for path in outputs}
+    assert find_marks(outputs, tmp_path / "scratch") == []
+    assert MARK not in "".join(capsys.readouterr())
 
 
 @pytest.mark.parametrize(

@@ -63,9 +63,8 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
         tarfile.open(fileobj=gzip_file, mode="w", format=tarfile.PAX_FORMAT) as archive,
     ):
         _add_archive_member(archive, f"{run_name}/README.txt", _format_readme(folders, project).encode())
-        for folder in folders:
-            for path, data in _iter_files(folder, project, len(folder.relative_to(run_folder).parts)):
-                _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data, path)
+        for path, data in iter_bundled_files(run_folder, project):
+            _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data, path)
         for name, data in project.files.items():
             _add_archive_member(archive, f"{run_name}/{PROJECT_FOLDER}/{name}", data, run_folder / PROGRAM_ARCHIVE)
     return output_path
@@ -82,6 +81,12 @@ def _format_readme(folders: Sequence[Path], project: BundledProject) -> str:
         return text
     campaign, rung, seed = campaigns[0].relative_to(folders[0]).as_posix(), manifest["rung"], manifest["seed"]
     return text + PROJECT_README_TEMPLATE.format(run=run_name, campaign=campaign, rung=rung, seed=seed)
+
+
+def iter_bundled_files(run_folder: Path, project: BundledProject) -> Iterator[tuple[Path, bytes]]:
+    """The files of a run and of its trials, as the bundle has them."""
+    for folder in list_own_folders(run_folder):
+        yield from _iter_files(folder, project, len(folder.relative_to(run_folder).parts))
 
 
 def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[tuple[Path, bytes]]:
