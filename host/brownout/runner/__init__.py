@@ -144,7 +144,7 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
         session = _create_session(planned, record, conduct.course, judging)
         session.manifest |= manifest
         if planned.rig.use is not None:  # This process may not see the run's end.
-            stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
+            stored_code.remember_code(stored_code.list_archived_firmware(folder.path))
 
         # Run.
         try:

@@ -64,9 +64,14 @@ def list_planned_code(run: Path) -> list[StoredCode]:
 
 
 def list_recorded_firmware(run: Path) -> list[StoredCode]:
-    if not has_recorded_firmware(run):
-        return []
+    return list_archived_firmware(run) if has_recorded_firmware(run) else []
+
+
+def list_archived_firmware(run: Path) -> list[StoredCode]:
+    """For the process that has just written the archive, and so knows that it is whole before any board is recorded."""
     path = run / FLIGHT_FOLDER / FIRMWARE_ARCHIVE
+    if not path.exists():
+        return []
     with translate_read_errors(path), zipfile.ZipFile(path) as archive:
         hashes = {name: hashlib.sha256(archive.read(name)).hexdigest() for name in archive.namelist()}
     return [StoredCode(f"{FLIGHT_FOLDER}/{FIRMWARE_ARCHIVE}", json.dumps(hashes).encode())]
