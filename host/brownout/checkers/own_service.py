@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import NamedTuple
 
-from ..consistency.protocols.model import Cluster, went_to_one_board
+from ..consistency.protocols.model import Cluster, list_answering_boards, went_to_one_board
 from ..history.finding_kinds import FindingKind
 from ..history.piece import STATE_PREFIX
 from ..history.types import Operation
@@ -99,10 +99,7 @@ def _note_indirect_answers(service: Service, operation: Operation, cluster: Clus
 
 
 def _note_answers(service: Service, operation: Operation) -> None:
-    boards = list(operation.refused_by)
-    if operation.answered is not None:
-        boards += [operation.answered, operation.board] if went_to_one_board(operation) else [operation.answered]
-    for board in boards:
+    for board in list_answering_boards(operation):
         for group in ((board, ANY), (board, operation.operation)):
             service.answering.add(group)
             service.silences.pop(group, None)

@@ -152,6 +152,10 @@ class Workload:
     def note_last_heal(self) -> None:
         self.loop.is_healed = True
 
+    def prefer_board(self, board: str | None) -> None:
+        """From now on, random operations go to this board first, even if it is silent."""
+        self.loop.preferred_board = board
+
     def restrict_to_boards(self, boards: Sequence[str]) -> None:
         """From now on, clients ask only these boards."""
         self.loop.boards = sorted(boards)

@@ -21,7 +21,7 @@ from ..config.campaign.workload import AFTERMATH_S, IDLE_POLL_FACTOR, WorkloadPl
 from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..consistency.protocols import ProtocolModels
-from ..consistency.protocols.model import Circumstances
+from ..consistency.protocols.model import Circumstances, list_answering_boards
 from ..consistency.workloads import MODELS
 from ..contracts import Progress
 from ..errors import RigError
@@ -125,6 +125,7 @@ class RunSession(BaseSession):
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
         self.ok_count = 0  # operations that were answered with ok
         self._last_served_ns = -1  # when the latest operation began that has shown progress
+        self._answering_boards: set[str] = set()
         self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
         self.prepare_closing()
 
@@ -351,6 +352,7 @@ class RunSession(BaseSession):
             self._last_served_ns = max(self._last_served_ns, operation.invoked_ns)
         if operation.outcome is Outcome.OK and operation.operation in GOSSIP_OPERATIONS:
             self._last_gossip_writes[operation.board] = operation
+        self._answering_boards.update(list_answering_boards(operation))
         self.record.append_operation_complete(operation)
 
     def wait_for_progress(self) -> None:
@@ -374,6 +376,7 @@ class RunSession(BaseSession):
                 self.testbed.clock.sleep(POLL_INTERVAL_S)
         if is_until_served:
             self._wait_until_served(since_ns, since_ns + int(timeout_s * 1e9))
+        self._wait_for_first_answers(since_ns + int(timeout_s * 1e9))
         if filter_protocols(lambda row: row.slow, self.plan.protocols):
             self.testbed.clock.sleep(POST_HEAL_LOAD_S)
         elif not is_until_served:
@@ -381,6 +384,20 @@ class RunSession(BaseSession):
         if self.workload.plan.around_faults_per_s:  # the last fault gets its whole aftermath too
             self.testbed.clock.sleep(max(0.0, AFTERMATH_S - (self.testbed.now_ns() - since_ns) / 1e9))
         self.progress("waiting for progress", 1, 1)
+
+    def _wait_for_first_answers(self, deadline_ns: int) -> None:
+        """Aims a random load at each board of a user's protocol that has never answered, until it does.
+
+        Otherwise a short campaign would end before `answers` can tell a slow board from one that ignores its clients.
+        """
+        load = self.workload.plan
+        if not self._cluster.own_operations or not load.has_load or load.operations or load.is_brief:
+            return
+        for board in self._survivors:
+            while board not in self._answering_boards and self.testbed.now_ns() < deadline_ns:
+                self.workload.prefer_board(board)
+                self.testbed.clock.sleep(POLL_INTERVAL_S)
+        self.workload.prefer_board(None)
 
     def _wait_until_served(self, since_ns: int, deadline_ns: int) -> None:
         """Waits for the success of an operation that began at `since_ns` or later."""

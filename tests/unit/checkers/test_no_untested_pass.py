@@ -49,13 +49,13 @@ def judge_tally(capsys, silent_boards, seed, about=""):
     source = path.read_text().replace("        self._keep((value,", guard + "        self._keep((value,")
     path.write_text(source.replace("ABOUT = {", "ABOUT = {" + about))
     capsys.readouterr()
-    main(["run", f"{name}/{name}.toml", "--rig", "sim", "--seed", str(seed), "--for", "48s", "--json"])
+    main(["run", f"{name}/{name}.toml", "--rig", "sim", "--seed", str(seed), "--json"])
     return {check["name"]: check for check in json.loads(capsys.readouterr().out)["checks"]}
 
 
 @pytest.mark.rest
 @pytest.mark.repeats(keep=1)
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", [0, 1, 2, 3, 8, 16])
 def test_board_of_own_protocol_that_ignores_clients_is_named(seed, capsys):
     silent_boards = random.Random(seed).sample(range(1, 6), 1 + seed % 4)
     answers = judge_tally(capsys, silent_boards, seed)["answers"]

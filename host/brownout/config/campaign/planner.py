@@ -330,7 +330,8 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
         )
     raise UsageError(
         f"{rig.source}: campaign {campaign.name!r} needs the faults {', '.join(unsupported_kinds)}, "
-        f"which rig {rig.name!r} cannot do; {missing_text}{alternatives_text}"
+        f"which rig {rig.name!r} cannot do; {missing_text}{alternatives_text}. Choose another rig, or give each such "
+        'fault a substitute, such as `instead = "nothing"`'
     )
 
 

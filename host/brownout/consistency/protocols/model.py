@@ -108,6 +108,16 @@ def went_to_one_board(operation: Operation) -> bool:
     return len(operation.tried) <= 1 and all(at_ns > ended_ns for at_ns, _board in operation.repeated)
 
 
+def list_answering_boards(operation: Operation) -> list[str]:
+    """The boards that have answered or refused it, and one that has passed it on to the board that answered."""
+    boards = list(operation.refused_by)
+    if operation.answered is not None:
+        boards.append(operation.answered)
+        if went_to_one_board(operation):
+            boards.append(operation.board)
+    return boards
+
+
 class ProtocolModel:
     """A subclass follows the requests in `begin` and `end`, and gives the reasons for refusals in `can_refuse`."""
 

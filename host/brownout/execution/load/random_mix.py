@@ -166,6 +166,8 @@ class RandomClients(RequestSource):
         if can_ask_others and (ignoring_board := self._loop.ignored_requests.choose_board(name, elapsed_s)):
             boards, probed_board = sorted(boards, key=lambda board: board != ignoring_board), None
         boards = sorted(boards, key=self._refusing_boards.get(name, set()).__contains__)
+        if (preferred_board := self._loop.preferred_board) in boards:
+            boards, probed_board = sorted(boards, key=lambda board: board != preferred_board), None
         pending = self._loop.start_operation(
             slot,
             (name, key, value, expected),

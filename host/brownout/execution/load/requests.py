@@ -104,6 +104,7 @@ class RequestLoop:
         self.is_rig_away: Callable[[], bool] = lambda: False
         self.is_silent = False  # a quiet heal is under way
         self.is_healed = False  # no further fault will come
+        self.preferred_board: str | None = None
         self.zero_s = 0.0  # the campaign's time zero, by the task's clock
         self._pending_operations: dict[tuple[int, int], PendingOperation] = {}
         self._drained = clock.signal()
