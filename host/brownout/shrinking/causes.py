@@ -61,7 +61,9 @@ def find_causes(
             found = _shrink_failure(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
     except Exception as error:
         if not isinstance(error, RigError | UsageError) and user_code_location(error) is None:
-            warnings.warn(f"an error in Brownout has left this run's story without steps: {error!r}", stacklevel=1)
+            warnings.warn(
+                f"an error in Brownout has left this run's counterexample without steps: {error!r}", stacklevel=1
+            )
     if not found:
         return None
     causes = _make_empty_causes(first)

@@ -33,7 +33,7 @@ const nameFault = (fault) => `${fault.id} ${fault.kind.replaceAll("_", " ")}`;
 const elapsed = (s) => s < 600 ? `${s.toFixed(1)} s` : new Date(s * 1000).toISOString().slice(11, 19);
 const tellNews = ({ who, what, text }) => ({
   "none": "Nothing has happened yet.", "fault applied": `${text} began: ${who}`, "fault healed": `${text} ended`, "fault unproven": `${text} is not proven`,
-  "figures": `${who}: ${text?.replaceAll("   ", ", ") || "nothing to measure"}`, "violation": `${who}: ${text}`, "degraded": `${who} stopped taking part: ${text}`,
+  "metrics": `${who}: ${text?.replaceAll("   ", ", ") || "nothing to measure"}`, "violation": `${who}: ${text}`, "degraded": `${who} stopped taking part: ${text}`,
 })[what] ?? text;
 function fill(id, rows, empty) {
   const body = seen(id).querySelector("tbody");

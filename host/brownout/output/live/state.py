@@ -44,9 +44,9 @@ NEWS_KINDS = (
     "fault applied",
     "fault unproven",
     "fault healed",
-    "figures",
+    "metrics",
     "violation",
-    "mishap",
+    "infrastructure",
     "observed",
     "outlook",
     "degraded",
@@ -207,12 +207,12 @@ class LiveState:
             self.run["judged_s"] = news["at_s"]
         elif news["type"] == "fault":
             self._show_fault_figures(news["fault"], news)
-            self._add_log_line(at_ns, news["fault"], "figures", describe_headline_figures(news))
+            self._add_log_line(at_ns, news["fault"], "metrics", describe_headline_figures(news))
         elif news["type"] == "mishap":
             self.run["mishaps"] = [*self.run["mishaps"], f"{news['time_of_day'] or ''} {news['text']}".strip()][
                 -MAX_MISHAPS:
             ]
-            self._add_log_line(at_ns, news["subject"], "mishap", self.run["mishaps"][-1])
+            self._add_log_line(at_ns, news["subject"], "infrastructure", self.run["mishaps"][-1])
         elif news["type"] == "decay":
             for remark in list_decay_remarks(news["decays"]):
                 self.run["remarks"] = [*self.run["remarks"], remark]

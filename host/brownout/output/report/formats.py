@@ -223,7 +223,7 @@ def _verdict_tables(verdict: VerdictDocument) -> list[TitledTable]:
     ]
     return [
         ("Kinds of outage", ("Outage", "Result", "Back after", "Detail"), outages),
-        ("Mishaps", *mishap_table(verdict)),
+        ("Infrastructure failures", *mishap_table(verdict)),
         ("Checks", ("Check", "Verdict", "Detail"), sorted(checks, key=lambda check: check[1] == NOT_TESTED)),
     ]
 
@@ -244,8 +244,8 @@ def _figure_tables(verdict: VerdictDocument, analysis: dict[str, Any]) -> list[T
     return [
         ("Convergence after each kind of fault", *convergence.fault_kind_table(faults)),
         ("Convergence after each fault", *convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)),
-        ("Metrics of the whole run", ("Figure", "Value"), whole_run),
-        ("Median times", ("Figure", "Median", "Count"), medians),
+        ("Metrics of the whole run", ("Metric", "Value"), whole_run),
+        ("Median times", ("Metric", "Median", "Count"), medians),
     ]
 
 
