@@ -247,7 +247,7 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
     if story is not None and (advice := advise_on_violation(story)):
         lines = layout.label("to do", advice) + lines
     if story is not None and story.is_cut_short:
-        lines += layout.label("note", "shrinking this story was cut short; the command `smaller` finishes it")
+        lines += layout.label("note", "shrinking this counterexample was cut short; the command `smaller` finishes it")
     commands = {"run again": rerun_command.command_for_run(folder, relative=True, outage=story.outage if story else "")}
     for label, command in (commands | (list_next_commands(story, folder) if story else {})).items():
         lines += layout.command(label, command) if command else ()
@@ -336,7 +336,7 @@ def _describe_node_metrics(metrics: Mapping[str, Any], layout: Layout) -> list[L
         text = f"median {latency['p50']:.0f} ms, maximum {latency['max']:.0f} ms until all nodes have a value"
         lines += layout.wrap("latency    ", text)
         if metrics["starved"]:
-            lines += layout.wrap(" " * 11, "nodes had to wait for a processor, so both figures may be too high")
+            lines += layout.wrap(" " * 11, "nodes had to wait for a processor, so both metrics may be too high")
     return lines
 
 

@@ -16,7 +16,8 @@ Heal = tuple[PlannedFault, ...]  # faults that end together
 
 def choose_quiet_heals(faults: Sequence[PlannedFault], board_count: int, share: float, seed: int) -> list[Heal]:
     """About that share of the heals that can be quiet, and at least one for each kind of fault among them."""
-    if not share:
+    # A single board has nobody to agree with, so a silence would only hide the end of its downtime.
+    if not share or board_count == 1:
         return []
     possible = _list_candidates(faults)
     # Nobody falls behind while all boards are off. Such a heal keeps its probes, unless the run has no other.
