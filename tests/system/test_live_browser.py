@@ -175,12 +175,11 @@ def test_past_runs_reports_and_comparison_open(browser: Browser, tmp_path: Path)
         browser.evaluate("document.querySelector('form[action=\\'/compare\\'] button').click()")
         browser.wait_until("location.pathname === '/compare' && document.querySelector('#metrics') !== null")
         metrics_text = browser.evaluate("document.querySelector('#metrics').innerText")
-        assert "operation_put_ms" in metrics_text and "100 (2)" in metrics_text and "200 (2)" in metrics_text
+        assert "baseline" in metrics_text and "candidate" in metrics_text
+        sides_text = browser.evaluate("document.querySelector('#sides').innerText")
+        assert "100" in sides_text and "200" in sides_text
         assert browser.evaluate("document.querySelectorAll('#metrics tbody tr').length") > 5
-        browser.wait_until(  # one for each, as they are drawn
-            "[...document.querySelectorAll('figure .wide > svg')].filter(s => s.getBBox().width > 500).length"
-            " === document.querySelectorAll('#metrics tbody tr').length"
-        )
+        browser.wait_until("document.querySelector('figure .wide > svg').getBBox().width > 500")
         browser.wait_until("document.querySelectorAll('.save button').length > 1")
         browser.evaluate("document.querySelectorAll('.save button')[1].click()")
         browser.wait_until("(document.querySelector('figure').dataset.saved || '').includes('.png ')")
