@@ -27,9 +27,11 @@ from brownout.measuring.degradation.cost_table import (
 )
 from brownout.measuring.degradation.costs import measure_costs
 from brownout.measuring.degradation.decay import find_decays as find_series_decays
+from brownout.measuring.metrics.figures import RunFigures
 from brownout.output.live.state import LiveState
 from brownout.output.live.terminal import _render_heading
 from brownout.output.report.cost_text import describe_spending, list_decay_remarks
+from brownout.output.report.remarks import list_remarks
 from brownout.verdicts import check_history
 from cli_runner import run_brownout
 from drawn_decays import Decay, draw_decay, find_decays, is_named, plan_soak, simulate_night
@@ -100,8 +102,13 @@ def test_nineteen_of_twenty_decays_that_double_a_figure_are_named():
 @pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(("duration_s", "count"), [(300, 40), (1800, 4)])
-def test_at_most_one_sound_night_in_twenty_has_a_decay(duration_s, count):
-    found = [decays for seed in range(100, 100 + count) if (decays := find_decays(plan_soak(seed, duration_s)))]
+def test_at_most_one_sound_night_in_twenty_gets_an_observation(duration_s, count):
+    def list_observations(seed):
+        run = Run(simulate_night(plan_soak(seed, duration_s)))
+        return [*measure_costs(run)["decays"], *list_remarks(RunFigures(run).study_fault_rows, str)]
+
+    found = list(filter(None, map(list_observations, range(100, 100 + count))))
+    print(f"{len(found)} of {count} runs: {found}")
     assert len(found) <= count // 20, found
 
 
