@@ -54,6 +54,7 @@ class LabSetup:
     sites: Sites | None
     progress: Progress
     foreign: ForeignBoards | None = None  # set if the boards' firmware is not Brownout's
+    protocols: Sequence[str] = ()  # those that the boards will load
 
     @property
     def board_names(self) -> tuple[str, ...]:

@@ -125,7 +125,15 @@ class Testbed(WatchedRig):
 
     def _open_lab(self) -> None:
         lab = self.acquire_lab(
-            LabSetup(self.directory / "lab", self.boards, self.seed, self.custom_protocols, self.sites, self.progress)
+            LabSetup(
+                self.directory / "lab",
+                self.boards,
+                self.seed,
+                self.custom_protocols,
+                self.sites,
+                self.progress,
+                protocols=self.loaded_protocols,
+            )
         )
         missing = [board.name for board in self.boards if board.name not in self.names]
         if missing:

@@ -72,7 +72,8 @@ def test_simulated_run_yields_all_measurements(
         assert measurements["rumours"]["residue"] == 0
         assert measurements["metrics"]["spread_ms"]["count"] > 10
         assert measurements["divergence"][-1][1] == 1
-        assert any(fault["states"]["store_catch_up"] == "measured" for fault in measurements["faults"])
+        # The splits that leave boards behind follow each other too closely for a quiet heal.
+        assert {fault["states"]["store_catch_up"] for fault in measurements["faults"]} == {"under_load", "nothing"}
     else:  # boards without gossip; one of them is dark for longer than it takes to be suspected
         assert measurements["rumours"]["updates"] == 0 and measurements["divergence"] == []
         assert measurements["detection"]["first_ms"]["count"] >= 1
