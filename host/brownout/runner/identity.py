@@ -13,7 +13,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from ..config.campaign.file import load_campaign
+from ..config.campaign.settings import load_campaign_without_settings
 from ..config.campaign.toml_format import format_campaign
 from ..execution.recording.rerun_command import CAMPAIGN_COPY
 from ..history.documents import read_manifest, read_plan
@@ -76,7 +76,9 @@ def _describe_choices(request: RunRequest) -> dict[str, Any]:
     lines = set(format_campaign(campaign.as_written or campaign).splitlines())
     file_digest = ""
     if source.is_file():
-        lines -= set(format_campaign(load_campaign(str(source))).splitlines())
+        in_file = load_campaign_without_settings(str(source))
+        if in_file is not None:
+            lines -= set(format_campaign(in_file).splitlines())
         if source not in (resources.bundled_campaigns() | resources.bundled_outage_campaigns()).values():
             file_digest = _digest(source.read_text(encoding="utf-8", errors="replace"))
     return {

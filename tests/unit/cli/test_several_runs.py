@@ -10,6 +10,7 @@ from brownout import load_campaign, load_rig
 from brownout import run as run_campaign
 from brownout.cli import main, series
 from brownout.errors import RigError
+from cli_runner import run_brownout
 
 pytestmark = pytest.mark.rest
 
@@ -103,3 +104,16 @@ def test_output_of_users_code_stays_out_of_the_json(campaign_dir, capfd, seed_op
 def test_seed_and_seeds_are_mutually_exclusive(campaign_dir, capsys):
     assert main(["run", "short.toml", "--rig", "sim", "--seed", "1", "--seeds", "1-2"]) == 2
     assert "--seed and --seeds" in capsys.readouterr().err
+
+
+@pytest.mark.rest
+def test_setting_may_make_a_file_valid_and_an_empty_comparison_names_its_folders(tmp_path):
+    nemesis = '[nemesis]\nkinds = ["cycle"]\nevery_s = [1, 2]\nfor_s = [0.2, 0.3]\n'
+    (tmp_path / "short.toml").write_text(f'[campaign]\nname = "short"\nduration_s = 1\nvoters = 3\n{nemesis}')
+    command = ("run", "short.toml", "--rig", "sim", "--seed", "1")
+    assert "every_s" in run_brownout(*command, folder=tmp_path, code=2).stderr
+    for name in ("before", "after"):
+        (tmp_path / name).mkdir()
+    comparison = run_brownout("compare", "before", "after", folder=tmp_path, code=2)
+    assert "before, after: no finished run" in comparison.stderr
+    run_brownout(*command, "--set", "campaign.duration_s=4", folder=tmp_path, code=0)

@@ -16,7 +16,7 @@ from ...errors import UsageError
 from ...util.toml_keys import SHARE
 from ...util.toml_reader import TomlTable, parse_quantity, parse_toml, short_repr
 from ..faults.kinds import KINDS, canonical_kind_name
-from .file import Campaign, find_campaign_file, list_campaign_tables, parse_campaign
+from .file import Campaign, find_campaign_file, list_campaign_tables, load_campaign, parse_campaign
 
 TABLE_ARRAYS = ("fault", "operation", "wait", "step")
 AMOUNT_KEYS = ("percent", "ms", "ppm", "copies", "times")
@@ -36,6 +36,14 @@ def load_campaign_with_settings(name: str, arguments: Iterable[str]) -> Campaign
             )
         settings[key] = values[0]
     return apply_settings(TomlTable.read(find_campaign_file(name)), settings)
+
+
+def load_campaign_without_settings(name: str) -> Campaign | None:
+    """The campaign as its file has it. None if only the settings of `--set` make that file valid."""
+    try:
+        return load_campaign(name)
+    except UsageError:
+        return None
 
 
 def parse_settings(arguments: Iterable[str], *, expand_ranges: bool = True) -> dict[str, list[Any]]:

@@ -18,6 +18,7 @@ from typing import Any
 from ...config.campaign.file import Campaign, load_campaign
 from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.planner import plan
+from ...config.campaign.settings import load_campaign_without_settings
 from ...config.campaign.toml_format import format_campaign
 from ...config.rig.file import Rig, load_rig
 from ...errors import RigError, UsageError
@@ -73,9 +74,7 @@ def rerun_manifest_keys(
     )
     if rig_argument is None or (from_explore and campaign_argument is None):
         return firmware_keys
-    if not from_explore and (
-        campaign_argument is None or replace(load_campaign(campaign_argument), source=campaign.source) != campaign
-    ):
+    if not from_explore and (campaign_argument is None or not _is_as_in_file(campaign, campaign_argument)):
         keep_campaign(campaign, folder)
         campaign_argument = str(folder.absolute() / CAMPAIGN_COPY)
     argv = [
@@ -87,6 +86,11 @@ def rerun_manifest_keys(
     argv += ["--force"] if rig.is_forced and not rig.place.imports_firmware else []
     argv += ["--resume"] if resume else []
     return {"again": argv, **firmware_keys}
+
+
+def _is_as_in_file(campaign: Campaign, name: str) -> bool:
+    in_file = load_campaign_without_settings(name)
+    return in_file is not None and replace(in_file, source=campaign.source) == campaign
 
 
 def keep_campaign(campaign: Campaign, folder: Path) -> None:

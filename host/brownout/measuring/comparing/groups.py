@@ -208,6 +208,8 @@ def group_run_folders(
     """contents: a folder -> the runs in it, or none if it is a run itself."""
     folder_by_run = {run: path for path, runs in contents.items() for run in runs or [path]}
     manifests, skipped = _read_finished_manifests(list(folder_by_run), contents)
+    if not manifests:
+        raise UsageError(f"{', '.join(map(str, contents))}: no finished run is there")
     group_by_run = _firmware_labels(manifests)
     if key is None:
         version_count = len(set(group_by_run.values()))
