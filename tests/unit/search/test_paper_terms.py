@@ -62,8 +62,8 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
 
 
 def test_comparison_shows_the_main_metrics(campaign, tmp_path):
-    for name in ("a", "b"):
-        run_study(campaign, seeds=range(1, 7), out=tmp_path / name, jobs=1)
+    for name, seeds in (("a", range(1, 7)), ("b", range(7, 13))):  # identical studies would get no table
+        run_study(campaign, seeds=seeds, out=tmp_path / name, jobs=1)
     short, whole = (run_in_process("compare", "a", "b", *more, folder=tmp_path).stdout for more in ((), ("--all",)))
     rows = [line.split()[0] for line in short.splitlines() if " runs " in line and " % " in line]
     assert {"square,", "decay"} <= set(rows) and len(rows) <= 15
