@@ -129,7 +129,7 @@ def test_deadline_goes_on_after_a_standstill(for_s, verdict):
     assert document["verdict"] == verdict
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_deadline_goes_on_across_the_pieces_of_a_long_run(tmp_path):
     draw = Draw(3, 120, "operations_per_s = 2", "", [Stall(BOARDS, "ignore", 1, 54)], (Mishap(BROKER_STALL, 8, 40),))
     run_plan, folder = known_stalls.make_plan(draw), RunFolder.create(tmp_path, "", 1, name="run")

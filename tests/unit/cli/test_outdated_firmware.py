@@ -95,6 +95,6 @@ def test_old_run_is_repeated_only_if_it_ran_the_built_in_firmware(old_run, old_c
 
 
 def test_shrinking_is_suggested_only_for_a_new_run(new_run, old_run):
-    story = SimpleNamespace(board="", board_on_rig="")
+    story = SimpleNamespace(check="voting", board="", board_on_rig="")
     assert set(list_next_commands(story, new_run)) == {"smaller", "replay"}
     assert set(list_next_commands(story, old_run)) == {"replay"}
