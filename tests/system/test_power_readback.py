@@ -123,6 +123,7 @@ def test_ctrl_c_at_a_drawn_moment_of_the_faults_leaves_the_rig_healed(seed: int,
     with CampaignProcess(desk.folder, OVERLAPPING_FAULTS, "--rig", "rig.toml", "--trust-switches") as campaign:
         fault_count = rng.randint(1, 3)
         while campaign.count_faults_at_stage("applied") < fault_count:
+            assert campaign.process.poll() is None, campaign.process.communicate()
             time.sleep(0.01)
         time.sleep(rng.uniform(0, 0.5))
         campaign.process.send_signal(signal.SIGINT)

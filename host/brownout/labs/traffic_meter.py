@@ -16,7 +16,10 @@ DENSE_READINGS = 2000  # of all boards together; then every second window is lef
 
 
 class TrafficMeter:
-    """board_numbers: by name. from_ns: when the tap begins."""
+    """Adds up each board's bytes, and keeps a line for the manifest at the end of each window.
+
+    board_numbers: by name. from_ns: when the tap begins.
+    """
 
     def __init__(self, board_numbers: Mapping[str, int], from_ns: int) -> None:
         self._board_numbers = board_numbers

@@ -110,6 +110,7 @@ def test_most_heals_of_a_night_are_quiet():
 def test_only_heals_that_leave_the_boards_alone_are_quiet(faults, quiet):
     planned = [PlannedFault(str(index), *fault, ("b1",)) for index, fault in enumerate(faults)]
     assert [[int(fault.id) for fault in heal] for heal in choose_quiet_heals(planned, 3, 1.0, 1)] == quiet
+    assert choose_quiet_heals(planned, 1, 1.0, 1) == [], "a single board has nobody to agree with"
 
 
 @pytest.mark.parametrize("is_compact", [False, True])

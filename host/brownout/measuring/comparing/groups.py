@@ -202,6 +202,13 @@ def _join_by_seed(runs: Iterable[StudiedRun]) -> list[Trial]:
     return list(trials.values())
 
 
+def _choose_default_key(contents: Mapping[Path, Sequence[Path]], version_count: int) -> str:
+    """Runs are grouped by their firmware, unless the folders that the user has named are clearly the groups."""
+    are_folders_groups = len(contents) > 1 and all(contents.values()) and version_count != 2
+    are_two_of_one_version = len(contents) == 2 and version_count == 1
+    return FOLDER if are_folders_groups or are_two_of_one_version else FIRMWARE
+
+
 def group_run_folders(
     contents: Mapping[Path, Sequence[Path]], key: str | None, progress: Progress, *, is_thorough: bool = False
 ) -> Groups:
@@ -212,10 +219,7 @@ def group_run_folders(
         raise UsageError(f"{', '.join(map(str, contents))}: no finished run is there")
     group_by_run = _firmware_labels(manifests)
     if key is None:
-        version_count = len(set(group_by_run.values()))
-        are_folders_groups = len(contents) > 1 and all(contents.values()) and version_count != 2
-        are_two_of_one_version = len(contents) == 2 and version_count == 1
-        key = FOLDER if are_folders_groups or are_two_of_one_version else FIRMWARE
+        key = _choose_default_key(contents, version_count=len(set(group_by_run.values())))
     if key == FOLDER:
         group_by_run = {run: str(folder_by_run[run]) for run in manifests}
     elif key != FIRMWARE:

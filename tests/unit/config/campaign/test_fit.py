@@ -218,3 +218,10 @@ def test_chips_get_spare_clients_only_on_request(tmp_path: Path, model: str, ask
 def test_virtual_boards_with_an_esp32s_memory_get_no_spare_clients():
     fitted, _notes = fit_campaign_to_rig(load_campaign("demo"), load_rig("virtual").with_place(heap="esp32"))
     assert fitted.workload.spare_clients == 0
+
+
+def test_only_the_default_heap_grows_for_the_byzantine_protocol():
+    rig, protocols = load_rig("virtual"), load_campaign("byzantine").protocols
+    assert rig.place.choose_heap(protocols) == "384k"
+    assert rig.place.choose_heap(load_campaign("demo").protocols) == "224k"
+    assert rig.with_place(heap="200k").place.choose_heap(protocols) == "200k"

@@ -30,15 +30,15 @@ def serve(client):
     client.subscribe("shed/set")  # after every connect
     incoming = select.poll()
     incoming.register(client.sock, select.POLLIN)
-    heard = pinged = time.ticks_ms()
-    while time.ticks_diff(time.ticks_ms(), heard) < 15_000:
+    last_packet_ms = last_ping_ms = time.ticks_ms()
+    while time.ticks_diff(time.ticks_ms(), last_packet_ms) < 15_000:
         client.publish("shed/degrees", "21")
-        if time.ticks_diff(time.ticks_ms(), pinged) > 5_000:
+        if time.ticks_diff(time.ticks_ms(), last_ping_ms) > 5_000:
             client.ping()
-            pinged = time.ticks_ms()
+            last_ping_ms = time.ticks_ms()
         while incoming.poll(0):  # umqtt hides the answer to a ping, so watch the socket
             client.check_msg()
-            heard = time.ticks_ms()
+            last_packet_ms = time.ticks_ms()
         client.sock.settimeout(5)  # check_msg() removes it
         time.sleep(1)
 

@@ -95,7 +95,9 @@ def add_requests(
         # A board that takes one message each time round its loop must not fall behind.
         request = PeriodicRequest(max(REQUEST_PERIOD_S, under_test.every_s / 2), text[:MAX_REQUEST_LENGTH], topic)
     command = None
-    suggested_topics = {topic} & {default_topic, capture.request and capture.request.topic}
+    suggested_topics = set()
+    if topic in (default_topic, capture.request and capture.request.topic):
+        suggested_topics.add(topic)
     default_topic = (restart_topic or topic) if capture.is_imitated else ""
     if topic := _prompt_for_topic(
         prompt, "On which topic may a command be left retained, such as one to restart?", topics, default_topic
@@ -103,7 +105,8 @@ def add_requests(
         text = request.text.replace("{count}", COMMAND_TEXT) if request and request.topic == topic else COMMAND_TEXT
         command = topic, prompt("What text?", {}, text)[:MAX_REQUEST_LENGTH]
         # The default may be a topic that the user has named for `ask`, but nobody has allowed a retained command.
-        suggested_topics |= {topic} & {default_topic}
+        if topic == default_topic:
+            suggested_topics.add(topic)
     if capture.is_imitated:
         named = replace(named, suggested_topics=tuple(sorted(filter(None, suggested_topics))))
     return replace(named, ask=request) if request or command else under_test, command
