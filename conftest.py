@@ -47,6 +47,13 @@ os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.envir
 # `make setup` may have installed conda-forge's mosquitto.
 os.environ["PATH"] += "".join(f"{os.pathsep}{Path(sys.prefix, 'conda', folder)}" for folder in ("sbin", "bin"))
 
+# Brownout remembers in the user's cache whose code it may execute. The tests have a cache of their own, and each pytest
+# run begins by trusting nothing. Its workers and commands inherit the variable, and so keep what the run has trusted.
+TEST_CACHE = Path(sys.prefix, "cache")
+if os.environ.get("XDG_CACHE_HOME") != str(TEST_CACHE):
+    os.environ["XDG_CACHE_HOME"] = str(TEST_CACHE)
+    shutil.rmtree(TEST_CACHE / "brownout" / "known-code", ignore_errors=True)
+
 ROOT = Path(__file__).resolve().parent
 # The first of these markers that a test has decides which command runs it.
 COMMAND_BY_MARKER = {"long": "make long", "system": "make test-system", "rest": "make test-rest"}

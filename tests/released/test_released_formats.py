@@ -128,7 +128,7 @@ def test_healed_older_run_keeps_its_format_and_its_verdict(tmp_path: Path) -> No
     assert main(["heal", str(run)]) == 0
     assert {"format", "unhealed"}.isdisjoint(json.loads((run / "manifest.json").read_text()))
     assert (run / "plan.json").read_bytes() == plan
-    assert main(["check", str(run)]) == 0
+    assert main(["check", str(run), "--trust-code"]) == 0
 
 
 @pytest.mark.parametrize(("format_entry", "exit_code"), [({}, 0), ({"format": 2}, 2)])
@@ -142,7 +142,7 @@ def test_moved_imports_are_replaced_only_in_older_runs(format_entry, exit_code: 
     )
     edit_json(run / "plan.json", sources=sources)
     edit_json(run / "manifest.json", files=checksums | {"plan.json": file_checksum(run / "plan.json")}, **format_entry)
-    assert main(["check", str(run)]) == exit_code
+    assert main(["check", str(run), "--trust-code"]) == exit_code
 
 
 def test_moved_modules_are_where_the_upgrade_says() -> None:

@@ -50,7 +50,7 @@ def test_stored_run_keeps_its_verdict_and_replays(
     verdict, exit_code = (
         ("invalid", 1) if is_invalid else ("unknown", 3) if archive.name == RESUMED_RUN else ("valid", 0)
     )
-    assert main(["check", str(run_dir), "--json"]) == exit_code
+    assert main(["check", str(run_dir), "--json", "--trust-code"]) == exit_code
     checked = json.loads(capfd.readouterr().out)
     assert checked["verdict"] == recorded["verdict"] == verdict
     assert recorded.keys() <= checked.keys()
@@ -58,7 +58,7 @@ def test_stored_run_keeps_its_verdict_and_replays(
     if archive.name in UNRECORDED_RUNS:  # users' own firmware and servers make no recording
         return
     program_args = ["--program-folder", str(archive.parent / "counter")] if "program" in archive.name else []
-    assert main(["replay", str(run_dir), "--json", *program_args]) == 0  # with the firmware of the run
+    assert main(["replay", str(run_dir), "--json", "--trust-code", *program_args]) == 0  # with the run's firmware
     replayed = json.loads(capfd.readouterr().out)
     assert replayed["replay"] == "faithful"
     assert replayed["replayed"] == replayed["steps"] > (0 if is_invalid else 1000)
