@@ -289,13 +289,17 @@ def record_night(folder, checks, on_tick=lambda _session: None):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("checks", "verdict"), [("", "unknown"), (LENIENT, "valid")], ids=["strict", "lenient"])
-def test_night_has_same_mishaps_whole_and_in_pieces(checks, verdict, tmp_path):
+@pytest.mark.parametrize("checks", ["", LENIENT], ids=["strict", "lenient"])
+def test_night_has_same_mishaps_whole_and_in_pieces(checks, tmp_path):
     folder = record_night(tmp_path, checks)
     whole = check_history(load_history(folder))
     pieces = judge_in_pieces(folder, should_cut=lambda _window, share: share > 0.2)
     assert pieces["pieces"] > 3
-    assert (pieces["verdict"], len(whole["mishaps"])) == (verdict, 3), pieces["checks"]
+    assert (pieces["verdict"], len(whole["mishaps"])) == ("unknown", 3), pieces["checks"]
+
+    # No campaign can allow that the lost board keeps `deletions` from being tested.
+    open_checks = [check["name"] for check in pieces["checks"] if check["verdict"] != "valid"]
+    assert (open_checks == ["deletions"]) == (checks == LENIENT), open_checks
     for key in ("verdict", "judged", "mishaps"):
         assert pieces[key] == whole[key]
 

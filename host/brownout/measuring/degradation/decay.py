@@ -25,6 +25,7 @@ MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0, LATEN
 MIN_RISES |= {TRAFFIC: 30.0, SUSPICIONS: 2.0}
 MIN_SIMULATED_RISES = MIN_RISES | {MEMORY: 2048.0, LATENCY: 1.5, SPREAD: 1.5}
 MIN_SIZE_RATIO = 1.03  # sizes hardly scatter, and a heap's large fixed part would hide a leak behind MIN_RATIO
+MIN_TRAFFIC_RATIO = 1.5  # sound messages also get longer, as their counters and times need more bytes
 BYTES_PER_KEY = {JOURNAL: 120, MEMORY: 400}  # what a new key may rightly add
 BEGINNING_SHARES = (0.125, 0.25, 0.375, 0.5, 0.625, 0.75, 0.85, 0.92)  # of a series
 EARLY_BEGINNINGS = (4, 6, 9)  # a cost may rise for good at the first fault
@@ -58,7 +59,11 @@ class Split(NamedTuple):
 def find_decays(all_series: Sequence[CostSeries], is_simulated: bool, max_chance: float = MAX_CHANCE) -> list[Decay]:
     """At most one for each figure and board. One of all boards together stands for those of each."""
     testable = [series for series in all_series if len(series.points) >= 2 * MIN_GROUP_SIZE]
-    min_score = find_min_score(max_chance, len(testable))
+
+    # The series of one board's figure hold largely the same values, on two axes and for each operation.
+    # So they count as one test.
+    test_count = len({(series.key.figure, series.key.board) for series in testable})
+    min_score = find_min_score(max_chance, test_count)
     min_rises = MIN_SIMULATED_RISES if is_simulated else MIN_RISES
     decays = []
     for series in testable:
@@ -115,7 +120,8 @@ def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
 def _is_large(series: CostSeries, before: Sequence[Point], after: Sequence[Point], min_rise: float) -> bool:
     figure, earlier, later = series.key.figure, series.measure(before), series.measure(after)
     if figure not in SIZES:
-        return later >= max(MIN_RATIO * earlier, earlier + min_rise)
+        min_ratio = MIN_TRAFFIC_RATIO if figure == TRAFFIC else MIN_RATIO
+        return later >= max(min_ratio * earlier, earlier + min_rise)
     filling_bytes = BYTES_PER_KEY[figure] * max(0.0, count_items(after) - count_items(before))
     return later - filling_bytes >= max(MIN_SIZE_RATIO * earlier, earlier + min_rise)
 

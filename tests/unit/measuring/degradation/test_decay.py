@@ -7,7 +7,7 @@ from dataclasses import replace
 from random import Random
 
 import pytest
-from brownout import plan
+from brownout import load_campaign, plan
 from brownout.checkers.analysis.run.run import Run
 from brownout.execution.recording.tap_header import MESSAGE, RECORD_HEADER
 from brownout.history.folder import load_history
@@ -44,6 +44,23 @@ LEAK = ("core/node.py", "        self.now_ms = now_ms\n        for protocol in",
             self.trail = getattr(self, "trail", b"") + b"leak"
         for protocol in""")  # fmt: skip
 QUIET_NIGHT = '[campaign]\nname = "quiet"\nduration_s = 130\nvoters = 3\n[workload]\noperations_per_s = 1\n'
+SPARSE_TALLY = """
+[campaign]
+name = "tally"
+duration_s = 300
+voters = 5
+protocols = ["membership", "tally.py"]
+
+[workload]
+operations_per_s = 0.8
+around_faults_per_s = 2.5
+
+[nemesis]
+kinds = ["cut", "split", "isolate", "loss"]
+every_s = [13, 18]
+for_s = [2, 12]
+spares_one_board = true
+"""
 
 
 def draw_message_table(seed, duration_s, rise):
@@ -110,6 +127,16 @@ def test_at_most_one_sound_night_in_twenty_gets_an_observation(duration_s, count
     found = list(filter(None, map(list_observations, range(100, 100 + count))))
     print(f"{len(found)} of {count} runs: {found}")
     assert len(found) <= count // 20, found
+
+
+@pytest.mark.long
+def test_growing_timestamps_of_the_template_are_no_decay(tmp_path):
+    """They make its messages an eighth longer in the first minutes."""
+    run_brownout("new", "protocol", "tally", folder=tmp_path)
+    campaign = tmp_path / "tally" / "tally.toml"
+    campaign.write_text(SPARSE_TALLY)
+    found = [find_decays(plan(load_campaign(str(campaign)), SIM_RIG, seed)) for seed in range(1, 21)]
+    assert not any(found), found
 
 
 @pytest.mark.rest
