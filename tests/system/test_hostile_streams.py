@@ -141,17 +141,24 @@ def test_valid_events_survive_hostile_mqtt_stream(
     telemetry.connect("127.0.0.1", broker.port)
     foreign_client = QueueingMqttClient("stranger", broker.port)
     valid_count = 0
+    valid_arrivals = threading.Semaphore(0)
+
+    def count_valid_events(batch):
+        for event in batch:
+            if event.boot == VALID_BOOT_ID:
+                valid_arrivals.release()
+
+    telemetry.subscribe(count_valid_events)
     try:
         for number in range(message_count):
             topic = rng.choice(("ev/b1", "ev/b1", "ev/b1", "ev/b9", "ev/", "up/b1", "up/b9"))
             foreign_client.publish(f"bed/{topic}", malformed_telemetry.random_damaged_message(rng))
             if number % VALID_EVENT_INTERVAL == 0:
                 valid_count += 1
-                start_position = len(telemetry.events())
                 foreign_client.publish(
                     "bed/ev/b1", malformed_telemetry.encode_valid_event(VALID_BOOT_ID, valid_count), qos=1
                 )
-                assert telemetry.wait_for_event(lambda event: event.boot == VALID_BOOT_ID, 30.0, since=start_position)
+                assert valid_arrivals.acquire(timeout=30)
         assert telemetry.is_connected
     finally:
         foreign_client.close()
