@@ -96,14 +96,16 @@ def _call_check(run: Run, rules: ObservationRules, *, may_assert: bool = True) -
         returned = _get_result(watched_run, rules, may_assert=may_assert)
     result = _normalise(rules.file, _read_result(rules.file, returned))
     warnings = [f"{rules.file}: {sentence}" for sentence in watched_run.describe_undeclared_names()]
+
+    # A wrong name finds no events. That may make a check pass, and just as well accuse sound boards.
+    if warnings and result.tested and result.verdict is not Verdict.UNKNOWN:
+        detail = f"check(run) has asked for something that cannot occur: {warnings[0]}"
+        result = replace_by_doubt(result, detail, "correct that name in the check file")
     result = replace(result, warnings=warnings)
     if result.verdict is not Verdict.VALID:
         return result
     if detail := _describe_lost_result(rules.file, truth_tests, list(unread.values())):
         return replace(result, verdict=Verdict.UNKNOWN, tested=True, detail=detail, remedy=PASS_RESULT_ON)
-    if warnings and result.tested:
-        detail = f"check(run) has asked for something that cannot occur: {warnings[0]}"
-        return replace(result, verdict=Verdict.UNKNOWN, detail=detail, remedy="correct that name in the check file")
     return result
 
 

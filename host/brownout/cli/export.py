@@ -84,7 +84,7 @@ def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
 
     path = require_output(out or Path(run.resolve().name + SUFFIX))
     if len(trials := list_own_folders(run)[1:]) == 1:  # A single kind of outage goes by its own name.
-        run, path = trials[0], path.with_name(f"{trials[0].name}-{path.name}")
+        run, path = trials[0], out or path.with_name(f"{trials[0].name}-{path.name}")
     project = BundledProject(run, all_files=all_files)
     print_path(export(run, path, project=project))
     if names := project.list_names():
@@ -104,9 +104,10 @@ def _export_with_module(run: Path, module_name: str, out: Path | None) -> int:
 
     exporter = importlib.import_module(f"brownout.output.export.{module_name}")
     path = require_output(out or Path(run.resolve().name + exporter.SUFFIX))
-    trial_paths = {
-        trial: path.with_name(f"{trial.name}-{path.name}") for trial in list_run_folders(run / TRIALS_FOLDER)
-    }
+    trials = list_run_folders(run / TRIALS_FOLDER)
+    trial_paths = {trial: path.with_name(f"{trial.name}-{path.name}") for trial in trials}
+    if out and len(trials) == 1:
+        trial_paths = {trials[0]: out}
     for folder, folder_path in (trial_paths or {run: path}).items():
         with open_output(folder_path) as draft, open_masked_run(folder) as masked_folder:
             exporter.export(masked_folder, draft)

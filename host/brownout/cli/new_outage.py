@@ -149,7 +149,10 @@ def outage(
     free TCP port. See docs/guides/emulators.md.
     """
     from ..config.rig.file import load_rig
+    from ..history.passwords import mask_while_recording
     from ..labs.virtual import VirtualSpec
+    from ..runner.known_passwords import list_rig_passwords
+    from ..subjects.own_firmware.projects.stored import list_project_passwords
     from ..subjects.own_firmware.wizard.wizard import PatternOptions
     from . import new_outage_real, new_outage_virtual
     from .new_outage_steps import CampaignOptions, parse_rig_text
@@ -176,11 +179,14 @@ def outage(
     else:
         rig, rig_name = _find_rig(rig_name, places, broker, baud_rate)
 
-    if program is not None or (isinstance(rig.place, VirtualSpec) and rig.place.command is not None):
-        new_outage_virtual.write_campaign(rig, board_count, trial, options, rig_text)
-    else:
-        _refuse_virtual_board_options(certificate, board_count)
-        new_outage_real.write_campaign(rig, rig_name, for_s, options)
+    # What the boards print is shown to the user, and quoted in the campaign.
+    passwords = list_rig_passwords(rig) | list_project_passwords(trial.under_test)
+    with mask_while_recording(passwords):
+        if program is not None or (isinstance(rig.place, VirtualSpec) and rig.place.command is not None):
+            new_outage_virtual.write_campaign(rig, board_count, trial, options, rig_text)
+        else:
+            _refuse_virtual_board_options(certificate, board_count)
+            new_outage_real.write_campaign(rig, rig_name, for_s, options)
 
 
 def _refuse_conflicting_options(

@@ -1,4 +1,4 @@
-"""Finds the passwords and tokens that a user's files state, by the names under which they are kept."""
+"""Finds the passwords and tokens that a user's files state, by their names and their places."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ NAME = r"(?<![\w-])(?P<name>[\w-]{1,64})"
 QUOTED_SETTING = re.compile(NAME + r"""["']?\]?(?: *: *(?:str|bytes))?[ \t]*[:=][ \t]*(?:const\()?b?""" + LITERAL)
 BARE_SETTING = re.compile(r"(?m)^(?:export )?" + NAME + r""" *[:=] *(?P<text>[^\s"']\S*)\s*$""")
 WIFI_CONNECTION = re.compile(r"\.connect\([^,()\n]{1,80},\s*" + LITERAL)
+# As in mqtt://user:text@host. With a bracket, it is a placeholder that the program fills in.
+URL_PASSWORD = re.compile(r"""://[^\s:/@"']*:([^\s/@"'(){}<>]+)@""")
 PRIVATE_KEY = re.compile(r"PRIVATE KEY-----([\w+/=\s\\]+)-----END")
 
 SECRET_NAME = re.compile(r"(?i)(?:pass(?:word|wd|phrase)|secret|api[_-]?key|[_-]pass|(?:^|[_-])(?:pwd?|psk))\d*$")
@@ -32,6 +34,7 @@ def find_passwords(files: Mapping[str, bytes]) -> set[str]:
         file_name, text = PurePosixPath(path).name, data.decode(errors="replace")
         passwords |= {value for name, value in _list_settings(file_name, text) if _is_secret(file_name, name, value)}
         passwords |= {_evaluate(match["literal"]) for match in WIFI_CONNECTION.finditer(text)}
+        passwords |= set(URL_PASSWORD.findall(text)) - {"password"}
         passwords |= {line for key in PRIVATE_KEY.findall(text) for line in key.replace("\\n", " ").split()}
     return {password for password in passwords if password.strip("*")}
 

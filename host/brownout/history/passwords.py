@@ -21,6 +21,8 @@ MIN_LENGTH = 6  # a shorter text is no key of a Wi-Fi network, and could be an o
 UNIQUE_LENGTH = 16  # a text of this length is masked even inside a longer word, as a token is in an address
 MASK_PATTERN = re.compile(rb"\*{%d,}" % MIN_LENGTH)
 QUOTING_SUFFIXES = (".py", ".json", ".toml")  # in such a file, the same word without quotes is code
+QUOTED_OR_IN_URL = rb"""(?<=["'])%(text)s(?=["'])|(?<=:)%(text)s(?=@)"""
+WHOLE_WORD = rb"(?<![\w.])%(text)s(?!\w)"
 TEXT_FIELDS = ("text", "payload")  # of events: what a board has printed or published
 
 _passwords_of_open_runs: list[Collection[str]] = []
@@ -71,12 +73,12 @@ def _list_spellings(passwords: frozenset[str]) -> list[bytes]:
 
 def mask_passwords(data: bytes, passwords: Collection[str], *, only_quoted: bool = False) -> bytes:
     """Leaves a short password alone where it is a part of a longer word or number."""
-    before, after = (rb"""(?<=["'])""", rb"""(?=["'])""") if only_quoted else (rb"(?<![\w.])", rb"(?!\w)")
+    surroundings = QUOTED_OR_IN_URL if only_quoted else WHOLE_WORD
     for spelling in _list_spellings(frozenset(passwords)):
         if len(spelling) >= UNIQUE_LENGTH:
             data = data.replace(spelling, b"*" * len(spelling))
         elif spelling in data:
-            data = re.sub(before + re.escape(spelling) + after, b"*" * len(spelling), data)
+            data = re.sub(surroundings % {b"text": re.escape(spelling)}, b"*" * len(spelling), data)
     return data
 
 

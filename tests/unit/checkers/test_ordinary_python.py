@@ -84,6 +84,7 @@ def test_check_may_require_that_a_helper_fails(tmp_path):
         ("falls(run, 'peak_level')", "unknown", "peak_seen"),
         ("run.boards and run.acknowledged(['bumps'])", "unknown", "bump"),
         ("falls(run, 'peak_sen') + falls(run)", "unknown", "peak_seen"),
+        ("bool(run.of('peak_sen'))", "unknown", "peak_seen"),
         ("run.of('safe_mode')", "valid", ""),
     ],
 )

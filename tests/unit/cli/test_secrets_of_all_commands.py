@@ -47,8 +47,8 @@ def find_marks(paths, scratch):
 def add_tokens(project):
     """The program prints them, but gives them neither to its radio nor to a broker."""
     with (project / "secrets.py").open("a") as file:
-        file.write(f"BOT_TOKEN = '{MARK}:0123456789'\n")
-    printing = f"print('GET /bot' + secrets.BOT_TOKEN, 'mar'.upper() + '{MARK[3:]}-of-the-environment')\n"
+        file.write(f"BOT_TOKEN = '{MARK}:0123456789'\nURL = 'mqtt://me:{MARK}-url@hub'\n")
+    printing = f"print('GET /bot' + secrets.BOT_TOKEN, secrets.URL, 'mar'.upper() + '{MARK[3:]}-of-the-environment')\n"
     (project / "main.py").write_text((project / "main.py").read_text().replace("radio =", printing + "radio =", 1))
 
 
@@ -82,7 +82,10 @@ def test_no_command_passes_on_a_secret(tmp_path, monkeypatch, capsys):
 
     for arguments in list_calls(run):
         assert main(arguments) != 70, arguments
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    assert main(["new", "outage", "--program", "sensor", "--board", "esp32"]) == 0
     written = [path for path in Path().rglob("*") if path.is_file() and path.parts[0] != "sensor"]
+    assert Path("all.tar.gz") in written
     assert {".gz", ".csv", ".parquet", ".html"} <= {path.suffix for path in written}
     assert find_marks(written, tmp_path / "scratch") == []
     assert find_marks(Path("sensor").iterdir(), tmp_path / "scratch")
@@ -158,9 +161,13 @@ def test_outputs_mask_what_an_earlier_release_has_kept(tmp_path, monkeypatch, ca
         ("main.py", "MQTTClient('sensor', user='someone', password=b{!r})"),
         ("config.json", '{{"apiKey": "{}", "key": "counter", "password": "password"}}'),
         (".env", "SSID=attic-net\r\nexport API_TOKEN={}\r\n"),
+        (".env", "DATABASE_URL=postgres://me:{}@localhost/x\nHOME_URL=http://hub:8123/a@b"),
+        ("main.py", "URL = 'mqtt://:{}@hub'\nOTHER = f'mqtt://{{user}}:{{entered}}@hub'"),
         ("device.key", "-----BEGIN EC PRIVATE KEY-----\n{}\n-----END EC PRIVATE KEY-----"),
     ],
 )
 def test_passwords_are_found_and_ordinary_settings_are_not(name, text):
     password = "".join(random.Random(text).choices(string.ascii_letters, k=10))
-    assert find_passwords({name: text.format(password).encode()}) == {password}
+    contents = text.format(password).encode()
+    assert find_passwords({name: contents}) == {password}
+    assert mask_project_file(name, contents, {password}) == contents.replace(password.encode(), b"*" * 10)

@@ -81,7 +81,10 @@ def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
         return 0, ()
     attributes = {name: getattr(value, name, None) for name in getattr(value, "__slots__", ())}
     attributes |= getattr(value, "__dict__", {})
-    parts = {f"{classes[0].__name__}.{name}": part for name, part in attributes.items()}
+
+    # A class that a function has made, such as the one that reports digests, only wraps the one that the user knows.
+    owner = next((base for base in classes if "<locals>" not in base.__qualname__), classes[0])
+    parts = {f"{owner.__name__}.{name}": part for name, part in attributes.items()}
     return 2 * WORD_BYTES * len(attributes), parts | {base.__name__: base for base in classes}
 
 

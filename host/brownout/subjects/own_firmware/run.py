@@ -14,7 +14,6 @@ from ...contracts import Progress
 from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ...history.documents import read_manifest
 from ...history.folder import RunFolder, load_history
-from ...history.password_search import find_passwords
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart, StoreProgram
 from .checks.missed_calls import INTERVALS_KEY
@@ -23,7 +22,7 @@ from .lab import create_testbed, require_rig_support
 from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
-from .projects.stored import ProjectCopy, unpack_if_changed
+from .projects.stored import ProjectCopy, list_project_passwords, unpack_if_changed
 from .subject import OwnFirmware
 
 
@@ -37,7 +36,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         return OutageSession
 
     def list_passwords(self) -> set[str]:
-        return find_passwords(ProjectCopy(self.under_test).files) if self.under_test.program else set()
+        return list_project_passwords(self.under_test)
 
     def copy_program(self, rig: Rig) -> StoreProgram | None:
         return ProjectCopy(self.under_test).store if runs_projects(rig) else None

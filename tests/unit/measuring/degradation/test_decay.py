@@ -10,6 +10,7 @@ import pytest
 from brownout import load_campaign, plan
 from brownout.checkers.analysis.run.run import Run
 from brownout.execution.recording.tap_header import MESSAGE, RECORD_HEADER
+from brownout.history.cost_readings import MEMORY_GROWTH_KEY
 from brownout.history.folder import load_history
 from brownout.labs.simulated import cost_meter
 from brownout.labs.simulated.runs import simulate
@@ -248,6 +249,18 @@ def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp
     state = LiveState(folder.name)
     state.on_news(news)
     assert news["at_s"] < 128 and "The memory in use on b2 grew" in _render_heading(state).plain
+
+
+@pytest.mark.rest
+def test_leak_of_a_users_protocol_has_the_name_of_its_class(tmp_path):
+    run_brownout("new", "protocol", "tally", folder=tmp_path)
+    protocol = tmp_path / "tally" / "tally.py"
+    leak = "    def on_tick(self):\n        self.trail = getattr(self, 'trail', b'') + b'leak'\n"
+    protocol.write_text(protocol.read_text().replace("    def on_tick(self):\n", leak))
+    campaign = '[campaign]\nname = "leaky"\nduration_s = 45\nvoters = 2\nprotocols = ["tally.py"]\n'
+    (tmp_path / "tally" / "leaky.toml").write_text(campaign)
+    history = simulate_night(plan(load_campaign(str(tmp_path / "tally" / "leaky.toml")), SIM_RIG, 1))
+    assert set(history.manifest[MEMORY_GROWTH_KEY].values()) == {"Tally.trail"}
 
 
 @pytest.mark.long

@@ -85,8 +85,12 @@ class ProjectLab(SimulatedLab):
         """Creates the boards, switched off. on_line: gets a board and a line of its console."""
         identities = {name: vars(under_test.board_overrides(name)) for name in self._board_names}
         self.start(describe_project(under_test, self._board_names), identities, on_message, warn)
+
+        def pass_masked_line(name: str, line: str) -> None:
+            on_line(name, mask_line(line))
+
         for name, board in self.chips.items():
-            board.cable.on_line = partial(on_line, name)
+            board.cable.on_line = partial(pass_masked_line, name)
 
 
 class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
@@ -167,7 +171,6 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         return self._stack.enter_context(path.open("w", encoding="utf-8"))
 
     def _on_console_line(self, board: str, log: TextIO | None, line: str) -> None:
-        line = mask_line(line)
         if log is not None:
             log.write(f"{self.now_ns() / 1e9:.6f} {line}\n")
         self.observer.on_console_line(board, line)

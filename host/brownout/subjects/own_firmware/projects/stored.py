@@ -15,6 +15,7 @@ from ....config.campaign.under_test import UnderTest
 from ....errors import RigError, UsageError
 from ....history.documents import read_manifest
 from ....history.folder import MANIFEST, TRIALS_FOLDER
+from ....history.password_search import find_passwords
 from ....history.passwords import is_masked_copy, mask_project_file
 from ....history.runs import list_run_folders
 from ....history.stored_program import (
@@ -26,6 +27,10 @@ from ....history.stored_program import (
 )
 from ....util.atomic_write import write_bytes
 from .project import load_project
+
+
+def list_project_passwords(under_test: UnderTest) -> set[str]:
+    return find_passwords(ProjectCopy(under_test).files) if under_test.program else set()
 
 
 class ProjectCopy:

@@ -14,6 +14,7 @@ from ....config.campaign.shared_state import MAX_PIN, BoardInput, StateSign
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
 from ....config.rig.file import Rig
 from ....history.consoles import notices
+from ....history.passwords import mask_line
 from ....history.types import MqttEventKind
 from ..projects.activity import HEARD, Activity
 from ..projects.chip_facts import LONG_SILENCE_S
@@ -70,7 +71,7 @@ class Surveyor:
         self._last_findings: dict[tuple[str, str, str], str] = {}
         self._last_troubles: dict[str, str] = {}  # by board, while it is visited
         lab.on_line = self._on_line
-        lab.on_message = lambda topic, payload: self._note(topic, TOPIC, topic, payload.decode(errors="replace"))
+        lab.on_message = self._on_message
 
     def run(self, under_test: UnderTest) -> Survey:
         lab, survey = self._lab, self._survey
@@ -238,6 +239,9 @@ class Surveyor:
             if (page.port, page.path) == (port, path):
                 self._survey.pages[board] = page._replace(seconds=max(page.seconds, seconds))
         return answer
+
+    def _on_message(self, topic: str, payload: bytes) -> None:
+        self._note(topic, TOPIC, topic, mask_line(payload.decode(errors="replace")))
 
     def _on_line(self, board: str, text: str) -> None:
         if report := notices.parse_expression_notice(text):
