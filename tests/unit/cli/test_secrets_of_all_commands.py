@@ -17,6 +17,7 @@ from brownout.cli import main
 from brownout.history.password_search import find_passwords
 from brownout.history.passwords import is_masked_copy, mask_project_file
 from brownout.history.stored_program import read_stored_program
+from cli_runner import run_brownout
 
 MARK = "MARKED"
 ENDLESS = {"serve"}  # it sends only what is in the run's folder, which is searched
@@ -82,14 +83,25 @@ def test_no_command_passes_on_a_secret(tmp_path, monkeypatch, capsys):
 
     for arguments in list_calls(run):
         assert main(arguments) != 70, arguments
-    monkeypatch.setattr("sys.stdin", io.StringIO())
-    assert main(["new", "outage", "--program", "sensor", "--board", "esp32"]) == 0
     written = [path for path in Path().rglob("*") if path.is_file() and path.parts[0] != "sensor"]
     assert Path("all.tar.gz") in written
     assert {".gz", ".csv", ".parquet", ".html"} <= {path.suffix for path in written}
     assert find_marks(written, tmp_path / "scratch") == []
     assert find_marks(Path("sensor").iterdir(), tmp_path / "scratch")
     assert MARK not in "".join(capsys.readouterr())
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.long
+def test_new_outage_shows_and_writes_no_secret(tmp_path):
+    (tmp_path / "app").mkdir()
+    loop = "while True:\n    print('alive at', URL)\n    time.sleep(1)\n"
+    (tmp_path / "app" / "main.py").write_text(f"import time\nURL = 'mqtt://me:{MARK}-url@hub'\n{loop}")
+    shown = run_brownout(
+        "new", "outage", "--program", "app", "--board", "esp32", folder=tmp_path, code=0, stdin_text=""
+    )
+    assert "alive at" in shown.stdout + shown.stderr
+    assert MARK not in shown.stdout + shown.stderr + (tmp_path / "outage.toml").read_text()
 
 
 @pytest.mark.rest
