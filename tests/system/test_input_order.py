@@ -133,7 +133,7 @@ def test_wait_that_cannot_work_is_refused(wait, keys, problem, tmp_path):
         write_campaign(tmp_path, CUT, [], f"{{ at_s = 1, {wait} }}", keys=keys)
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_failure_shrunk_for_boards_survives_slow_boots(tmp_path):
     write_campaign(tmp_path, CUT, [0.5, 2.4], has_bug=True)
     run_brownout("run", "order.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=1)

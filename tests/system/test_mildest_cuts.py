@@ -77,6 +77,7 @@ class TestFlash:
         cut = search_store("late", "--no-begun-erases")["broken"][0]
         assert cut["lines_before"][-1] == "saving count 15"
 
+    @pytest.mark.long
     def test_hanging_start_is_called_that(self, search_store):
         result = search_store("hangs", "--no-begun-erases")
         assert {cut["detail"] for cut in result["broken"]} == {"it hangs; it prints nothing"}

@@ -112,7 +112,7 @@ def test_interrupted_run_goes_on_in_its_folder(bench, tmp_path):
     assert "the run broke off" in detail and "No fault explains that the host was away" not in detail
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_run_outlives_a_power_cut_and_a_new_address(bench, tmp_path):
     with open_night(bench, tmp_path, format_night(*[SPLIT] * 4), "--resume") as night:
         night.start().wait_for_fault("f01", "applied")

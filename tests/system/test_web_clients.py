@@ -123,5 +123,6 @@ def test_input_may_stop_the_calls_but_excuses_no_exception(tmp_path):
 
 
 @pytest.mark.system
+@pytest.mark.long
 def test_calls_are_seen_in_real_time_too(tmp_path):
     assert run_client(tmp_path, keys=INTERVAL, rig="virtual")[0] == "valid"

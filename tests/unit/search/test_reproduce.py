@@ -102,7 +102,7 @@ def test_proxy_of_a_bench_learns_the_messages_that_a_rule_names(tmp_path):
         assert bool(book.evaluate_message("b1", "b2", bytes([0x86, 1, 1, 1, 1, 1, 24, kind]), 8, 0.0)) == is_dropped
 
 
-@pytest.mark.rest
+@pytest.mark.long
 def test_result_uses_only_the_faults_of_the_rig(tmp_path):
     check, exact = read_exact_failure(tmp_path, "decision-not-logged")
     rig = replace(VIRTUAL_RIG, support={**VIRTUAL_RIG.support, "reset": Support.ABSENT})

@@ -122,7 +122,13 @@ def test_rig_new_refuses_a_board_that_keeps_restarting(tmp_path, short_waits, op
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("command", ["rig new --force --port", "rig new --force --ask --port", "rig doctor", "flash"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        *("rig new --force --port", "rig new --force --ask --port", "rig doctor"),
+        pytest.param("flash", marks=pytest.mark.long),
+    ],
+)
 def test_damaged_file_system_is_named_with_the_erase_command(tmp_path, short_waits, command):
     with fake_serial_device(FakeMicroPython(is_corrupted=True)) as port:
         write_rig(tmp_path, port, 'mesh = "serial"')
