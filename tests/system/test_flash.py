@@ -15,6 +15,7 @@ from brownout.errors import RigError
 from brownout.hardware.flashing import next_release
 from brownout.hardware.flashing.build import Firmware, FirmwareFile, build_firmware
 from brownout.hardware.flashing.flash import flash_boards, raise_if_flash_failed
+from brownout.hardware.flashing.flash_program import FREE_HEAP_CODE
 from brownout.hardware.flashing.prompt import BoardPrompt
 from brownout.hardware.flashing.session import build_config_file
 from brownout_node.core import schema
@@ -77,6 +78,9 @@ def test_first_flash_writes_everything_and_boots(lab: LabUnderTest, firmware: Fi
         return all(boards[board]["connected"] for board in BOARDS)
 
     wait_until(are_all_connected, "the firmware runs and has found the broker")
+
+    # Depending on where the interrupt meets it, the event loop may still hold all of the firmware.
+    exec_on_board(lab, FREE_HEAP_CODE)
     assert exec_on_board(lab, READ_JOURNAL_SCRIPT) == "0 (7, 1)"
 
 

@@ -23,7 +23,6 @@ stepped = sys.modules.get("stepped")  # loaded only in the simulator
 schedule = stepped.turns.schedule if stepped else micropython.schedule
 _REST_MS = 5
 _BUSY_CALLS = 20  # in one millisecond
-_MAX_LAB_FILE_BYTES = 64
 _MQTT_CLIENT = "MQTT client"
 _build_plain_class = builtins.__build_class__
 _used, _read_buses, _host_names = set(), set(), set()
@@ -105,11 +104,12 @@ rest = stepped.turns.rest if stepped else _rest_in_real_time
 
 def read_lab_file(file):
     """Returns all of a small open file, which the lab rewrites in place and any thread of the program may read."""
-    # Threads share the file's position. As each reads to the end, one that comes second gets nothing, and tries again.
-    data = b""
+    # Threads share the file's position. As each asks for exactly the file's size, that is always the start or the end.
+    # So one that comes second gets nothing, and tries again.
+    size, data = file.seek(0, 2), b""
     while not data:
         file.seek(0)
-        data = file.read(_MAX_LAB_FILE_BYTES)
+        data = file.read(size)
     return data
 
 
