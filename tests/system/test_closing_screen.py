@@ -25,7 +25,7 @@ RAW_CODE_PATTERN = re.compile(
     r"\b(operation|status|state|journal|cause|type|board|writer|proposer|coordinator|origin) \d+\b(?! of|\))"
     r"|round -1|\bNone\b|\b[0-9a-f]{16}\b|stamp \d|(?<!\w)\['|\b[a-z]+_(id|ns)\b"
 )
-STEP_LINE_PATTERN = re.compile(r"[> ] +\d+\.\d+ s | {13,}\S")  # the first line of a step, or a further one
+STEP_LINE_PATTERN = re.compile(r"[> ] +-?\d+\.\d+ s | {13,}\S")  # the first line of a step, or a further one
 
 
 @pytest.mark.repeats(keep=1)
