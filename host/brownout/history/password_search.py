@@ -1,4 +1,4 @@
-"""Finds the passwords and tokens that a user's files state, by their names and their places."""
+"""Finds the passwords and tokens that a user's files state: in settings, Wi-Fi logins, URLs and private keys."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ NAME = r"(?<![\w-])(?P<name>[\w-]{1,64})"
 QUOTED_SETTING = re.compile(NAME + r"""["']?\]?(?: *: *(?:str|bytes))?[ \t]*[:=][ \t]*(?:const\()?b?""" + LITERAL)
 BARE_SETTING = re.compile(r"(?m)^(?:export )?" + NAME + r""" *[:=] *(?P<text>[^\s"']\S*)\s*$""")
 WIFI_CONNECTION = re.compile(r"\.connect\([^,()\n]{1,80},\s*" + LITERAL)
-# As in mqtt://user:text@host. With a bracket, it is a placeholder that the program fills in.
+# The password in mqtt://user:password@host. A text with brackets, such as {name}, is a placeholder and does not match.
 URL_PASSWORD = re.compile(r"""://[^\s:/@"']*:([^\s/@"'(){}<>]+)@""")
 PRIVATE_KEY = re.compile(r"PRIVATE KEY-----([\w+/=\s\\]+)-----END")
 

@@ -18,7 +18,7 @@ def list_known_passwords(planned: PlannedRun) -> set[str]:
 
 
 def list_rig_passwords(rig: Rig) -> set[str]:
-    """They may also stand in the environment."""
+    """The Wi-Fi password, from the rig file or the environment, and the passwords of a bench's broker."""
     passwords = {(rig.wifi or {}).get("password") or "", *list_environment_passwords()}
     if isinstance(rig.place, BenchSpec):
         with suppress(OSError, ValueError, TypeError):  # the lab says what is wrong with that file

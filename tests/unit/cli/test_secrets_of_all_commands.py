@@ -92,7 +92,7 @@ def test_no_command_passes_on_a_secret(tmp_path, monkeypatch, capsys):
 
 
 @pytest.mark.needs("micropython")
-@pytest.mark.long
+@pytest.mark.rest
 def test_new_outage_shows_and_writes_no_secret(tmp_path):
     (tmp_path / "app").mkdir()
     loop = "while True:\n    print('alive at', URL)\n    time.sleep(1)\n"

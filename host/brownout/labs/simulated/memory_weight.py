@@ -74,7 +74,11 @@ def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
         return 0, (*(value.__defaults__ or ()), *_iter_closed_values(value))
     if isinstance(value, GeneratorType) and value.gi_frame is not None:
         return 0, tuple(value.gi_frame.f_locals.values())
+    return _open_instance(value)
 
+
+def _open_instance(value: Any) -> tuple[int, Iterable[Any]]:
+    """The size of an object's table of attributes, and its attributes and classes by their names."""
     # Objects of the simulator, and the journal with its flash, are no part of a protocol's data.
     classes = [base for base in type(value).__mro__ if _is_firmware(base)]
     if not classes or isinstance(value, Journal | Replica):
