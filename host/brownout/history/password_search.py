@@ -16,8 +16,8 @@ NAME = r"(?<![\w-])(?P<name>[\w-]{1,64})"
 QUOTED_SETTING = re.compile(NAME + r"""["']?\]?(?: *: *(?:str|bytes))?[ \t]*[:=][ \t]*(?:const\()?b?""" + LITERAL)
 BARE_SETTING = re.compile(r"(?m)^(?:export )?" + NAME + r""" *[:=] *(?P<text>[^\s"']\S*)\s*$""")
 WIFI_CONNECTION = re.compile(r"\.connect\([^,()\n]{1,80},\s*" + LITERAL)
-# The password in mqtt://user:password@host. A text with brackets, such as {name}, is a placeholder and does not match.
-URL_PASSWORD = re.compile(r"""://[^\s:/@"']*:([^\s/@"'(){}<>]+)@""")
+# The login in mqtt://user:password@host. A password with brackets, such as {name}, is filled in later and left out.
+URL_PASSWORD = re.compile(r"""://([^\s:/@"']*):([^\s/@"'(){}<>]+)@""")
 PRIVATE_KEY = re.compile(r"PRIVATE KEY-----([\w+/=\s\\]+)-----END")
 
 SECRET_NAME = re.compile(r"(?i)(?:pass(?:word|wd|phrase)|secret|api[_-]?key|[_-]pass|(?:^|[_-])(?:pwd?|psk))\d*$")
@@ -34,7 +34,7 @@ def find_passwords(files: Mapping[str, bytes]) -> set[str]:
         file_name, text = PurePosixPath(path).name, data.decode(errors="replace")
         passwords |= {value for name, value in _list_settings(file_name, text) if _is_secret(file_name, name, value)}
         passwords |= {_evaluate(match["literal"]) for match in WIFI_CONNECTION.finditer(text)}
-        passwords |= set(URL_PASSWORD.findall(text)) - {"password"}
+        passwords |= {value for user, value in URL_PASSWORD.findall(text) if not _is_placeholder(user, value)}
         passwords |= {line for key in PRIVATE_KEY.findall(text) for line in key.replace("\\n", " ").split()}
     return {password for password in passwords if password.strip("*")}
 
@@ -57,8 +57,13 @@ def _evaluate(literal: str) -> str:
         return literal[1:-1]
 
 
+def _is_placeholder(name: str, value: str) -> bool:
+    """A value that only repeats the name beside it hides nothing, and masking it would garble the boards' output."""
+    return value.lower() in (name.lower(), "password")
+
+
 def _is_secret(file_name: str, name: str, value: str) -> bool:
-    if value.lower() in (name.lower(), "password"):  # a placeholder
+    if _is_placeholder(name, value):
         return False
     if SECRET_NAME.search(name):
         return True

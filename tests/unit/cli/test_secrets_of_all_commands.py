@@ -175,6 +175,7 @@ def test_outputs_mask_what_an_earlier_release_has_kept(tmp_path, monkeypatch, ca
         (".env", "SSID=attic-net\r\nexport API_TOKEN={}\r\n"),
         (".env", "DATABASE_URL=postgres://me:{}@localhost/x\nHOME_URL=http://hub:8123/a@b"),
         ("main.py", "URL = 'mqtt://:{}@hub'\nOTHER = f'mqtt://{{user}}:{{entered}}@hub'"),
+        ("main.py", "URL = 'mqtt://me:{}@hub'\nTRIAL = 'mqtt://sensor:sensor@hub'"),
         ("device.key", "-----BEGIN EC PRIVATE KEY-----\n{}\n-----END EC PRIVATE KEY-----"),
     ],
 )
