@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
+from typing import Any
 
 from ..util.atomic_write import replace_atomically
 from .types import BoardEvent
@@ -38,15 +39,31 @@ def mask_while_recording(passwords: Collection[str]) -> Iterator[None]:
         _passwords_of_open_runs.remove(passwords)
 
 
+class MaskedLine(str):
+    """A line in which a password has been replaced. Its `original` may be searched, but never stored or shown."""
+
+    original: str
+
+
 def mask_line(line: str) -> str:
     """For a line that a board has printed, before it is logged or quoted."""
+    text = line
     for passwords in tuple(_passwords_of_open_runs):
-        line = mask_text(line, passwords)
-    return line
+        text = mask_text(text, passwords)
+    if text == line:
+        return line
+    masked = MaskedLine(text)
+    masked.original = line
+    return masked
+
+
+def mask_fields(fields: Mapping[str, Any], names: Collection[str]) -> dict[str, str]:
+    """Returns the masked texts of the fields with these names."""
+    return {name: str(mask_line(fields[name])) for name in names if isinstance(fields.get(name), str)}
 
 
 def mask_event(event: BoardEvent) -> BoardEvent:
-    texts = {name: mask_line(event.fields[name]) for name in TEXT_FIELDS if isinstance(event.fields.get(name), str)}
+    texts = mask_fields(event.fields, TEXT_FIELDS)
     return event if texts.items() <= event.fields.items() else replace(event, fields={**event.fields, **texts})
 
 

@@ -14,6 +14,7 @@ import duckdb
 import pytest
 from all_commands import build_arguments, find_parameter, list_commands, make_run, write_inputs
 from brownout.cli import main
+from brownout.history.folder import load_history
 from brownout.history.password_search import find_passwords
 from brownout.history.passwords import is_masked_copy, mask_project_file
 from brownout.history.stored_program import read_stored_program
@@ -102,6 +103,43 @@ def test_new_outage_shows_and_writes_no_secret(tmp_path):
     )
     assert "alive at" in shown.stdout + shown.stderr
     assert MARK not in shown.stdout + shown.stderr + (tmp_path / "outage.toml").read_text()
+
+
+WORDY_PROGRAM = """
+import time
+PASSWORD = {word!r}
+TOKEN = "MARKED-0123456789"
+print("joining with", PASSWORD)
+while True:
+    print("sensor alive")
+    print("heater shows", TOKEN)
+    time.sleep(1)
+"""
+WORDY_CAMPAIGN = """
+campaign = { name = "wordy", duration_s = 8, boards = 1 }
+fault = [{ kind = "cut", at_s = 3, for_s = 1 }]
+
+[under_test]
+program = "app"
+works = { line = "sensor alive" }
+every_s = 2
+promised = '^heater (?P<key>shows) (?P<value>.*)'
+"""
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.rest
+@pytest.mark.parametrize("word", ["sensor", "heater"])
+def test_password_that_is_a_word_of_a_pattern_hides_no_line_from_it(word, tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "main.py").write_text(WORDY_PROGRAM.format(word=word))
+    (tmp_path / "wordy.toml").write_text(WORDY_CAMPAIGN)
+    run_brownout("run", "wordy.toml", "--rig", "sim", "--seed", "1", folder=tmp_path)
+    (run,) = (tmp_path / "runs").iterdir()
+    events = load_history(run).events
+    assert {"works", "promised"} <= {event.kind for event in events}
+    assert word not in (run / "serial" / "b1.log").read_text() + repr([event.fields for event in events])
+    assert find_marks((path for path in run.rglob("*") if path.is_file()), tmp_path / "scratch") == []
 
 
 @pytest.mark.rest
