@@ -17,11 +17,13 @@ from brownout.history.folder import RunFolder, load_history, read_manifest_and_p
 from brownout.history.reader import RecordReader
 from brownout.history.types import BoardEvent
 from brownout.labs.simulated.runs import InMemoryRunRecorder
+from brownout.measuring.metrics.figures import RunFigures
 from brownout.util.clock import WallClock
 from brownout.verdicts import check_history
 from brownout.verdicts.streaming.lookout import Lookout
 from brownout.verdicts.streaming.stored import judge_in_pieces
 from brownout_node.core import schema
+from cli_runner import run_brownout
 from patched_firmware import copy_and_patch_firmware, copy_firmware_with_bug
 from sim_runner import SIM_RIG
 from simulated_mishaps import (
@@ -274,6 +276,18 @@ def test_timeline_knows_a_board_that_was_away():
     run = Run(simulate_mishaps(make_plan(write_campaign(duration_s=12, voters=3)), Mishap(BOARD_AWAY, 2, 7, "b2")))
     periods = [run.timeline.period_at(int(at_s * SECOND)) for at_s in (0.9, 3, 8, 10)]
     assert ["b2" in period.running for period in periods] == [True, False, False, True]
+
+
+@pytest.mark.rest
+def test_run_without_any_judged_update_has_a_report(tmp_path):
+    write = '[[operation]]\nat_s = 1\noperation = "write"\nkey = "k"\nboards = ["b1"]\n'
+    run_plan = make_plan(f'[campaign]\nname = "unlucky"\nduration_s = 4\nvoters = 3\n{write}')
+    folder = RunFolder.create(tmp_path, "unlucky", 1)
+    folder.write_plan(run_plan.to_document())
+    RunSession(run_plan, SIM_RIG, folder, UnluckyTestbed(run_plan, [Mishap(BROKER_STALL, 0.5, 3)])).run()
+    figures = RunFigures(Run(load_history(folder.path)))
+    assert figures.spreads and not figures.judged_spreads
+    run_brownout("report", str(folder.path), code=0)
 
 
 def record_night(folder, checks, on_tick=lambda _session: None):

@@ -74,7 +74,7 @@ def _split_at_gaps(samples: Sequence[PowerSample]) -> list[list[PowerSample]]:
 def convergence_chart(figures: RunFigures) -> Markup | None:
     """The mean share of the running boards that have an update, by time since it was written."""
     store, count = figures.run.store, len(figures.spreads)
-    if store is None or not count:
+    if store is None or not figures.judged_spreads:
         return None
     last_ms = max(1.0, figures.overall["spread_ms"]["p99"])
     times_ms = [last_ms * point / CURVE_POINT_COUNT for point in range(CURVE_POINT_COUNT + 1)]
