@@ -74,3 +74,15 @@ def test_each_command_that_may_execute_a_runs_code_can_be_allowed_to():
         option = find_parameter(command, "--firmware")
         if name == "heal" or (option and isinstance(option.type, click.Path)):
             assert find_parameter(command, "--trust-code"), name
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.rest
+def test_run_with_one_kind_of_outage_is_written_to_the_named_file(tmp_path, monkeypatch):
+    write_inputs(tmp_path)
+    run = str(make_run(tmp_path, "sensor.toml"))
+    monkeypatch.chdir(tmp_path)
+    Path("shared").mkdir()
+    assert main(["bundle", run, "--out", "shared/run.tar.gz"]) == 0
+    assert main(["export", run, "--format", "csv", "--out", "shared/run.csv"]) == 0
+    assert sorted(path.name for path in Path("shared").iterdir()) == ["run.csv", "run.tar.gz"]

@@ -64,7 +64,7 @@ spares_one_board = true
 """
 
 
-def draw_message_table(seed, duration_s, rise):
+def draw_message_table(seed, duration_s, rise, figure="messages"):
     """One board's messages, under a load that changes. rise(share of the night) multiplies what they cost."""
     random, edges_s = Random(seed), list_bin_edges_s(duration_s)
     bins = {}
@@ -73,7 +73,7 @@ def draw_message_table(seed, duration_s, rise):
             seconds, share = until_s - from_s, from_s / duration_s
             requests = seconds * random.choice((1, 1, 8)) * (1 + 2 * share)  # the load itself triples
             count = (6 * seconds + 4 * requests) * rise(share) * random.lognormvariate(0, 0.15)
-            bins[SeriesKey("messages", "b1"), TIME, index] = {COUNT: count, SECONDS: seconds, REQUESTS: requests}
+            bins[SeriesKey(figure, "b1"), TIME, index] = {COUNT: count, SECONDS: seconds, REQUESTS: requests}
     return CostTable(edges_s, bins)
 
 
@@ -90,6 +90,19 @@ def draw_message_table(seed, duration_s, rise):
 def test_rate_decays_only_if_it_ends_higher_at_the_same_load(duration_s, rise, is_decay):
     tables = (draw_message_table(seed, duration_s, rise) for seed in range(4))
     assert [bool(find_series_decays(list_cost_series(table), True)) for table in tables] == [is_decay] * 4
+
+
+@pytest.mark.parametrize(("factor", "figures"), [(1.4, {"messages"}), (2, {"messages", "traffic"})])
+def test_bytes_have_to_rise_more_than_messages(factor, figures):
+    for figure in ("messages", "traffic"):
+        table = draw_message_table(1, 8 * 3600, lambda share: 10 * (factor if share > 0.5 else 1), figure)
+        assert bool(find_series_decays(list_cost_series(table), True)) == (figure in figures)
+
+
+def test_further_series_of_a_boards_figure_do_not_hide_its_rise():
+    for seed in range(20):
+        all_series = list_cost_series(draw_message_table(seed, 120, lambda share: 1.6 if share > 0.8 else 1))
+        assert bool(find_series_decays(all_series * 50, True)) == bool(find_series_decays(all_series, True))
 
 
 @pytest.mark.rest
