@@ -64,7 +64,7 @@ spares_one_board = true
 """
 
 
-def draw_message_table(seed, duration_s, rise, figure="messages"):
+def draw_message_table(seed, duration_s, rise):
     """One board's messages, under a load that changes. rise(share of the night) multiplies what they cost."""
     random, edges_s = Random(seed), list_bin_edges_s(duration_s)
     bins = {}
@@ -73,7 +73,7 @@ def draw_message_table(seed, duration_s, rise, figure="messages"):
             seconds, share = until_s - from_s, from_s / duration_s
             requests = seconds * random.choice((1, 1, 8)) * (1 + 2 * share)  # the load itself triples
             count = (6 * seconds + 4 * requests) * rise(share) * random.lognormvariate(0, 0.15)
-            bins[SeriesKey(figure, "b1"), TIME, index] = {COUNT: count, SECONDS: seconds, REQUESTS: requests}
+            bins[SeriesKey("messages", "b1"), TIME, index] = {COUNT: count, SECONDS: seconds, REQUESTS: requests}
     return CostTable(edges_s, bins)
 
 
@@ -95,7 +95,12 @@ def test_rate_decays_only_if_it_ends_higher_at_the_same_load(duration_s, rise, i
 @pytest.mark.parametrize(("factor", "figures"), [(1.4, {"messages"}), (2, {"messages", "traffic"})])
 def test_bytes_have_to_rise_more_than_messages(factor, figures):
     for figure in ("messages", "traffic"):
-        table = draw_message_table(1, 8 * 3600, lambda share: 10 * (factor if share > 0.5 else 1), figure)
+        counts = [400] * 20 + [400 * factor] * 20
+        bins = {
+            (SeriesKey(figure, "b1"), TIME, index): {COUNT: count, SECONDS: 2, REQUESTS: 2}
+            for index, count in enumerate(counts)
+        }
+        table = CostTable([2.0 * index for index in range(41)], bins)
         assert bool(find_series_decays(list_cost_series(table), True)) == (figure in figures)
 
 
