@@ -47,7 +47,8 @@ def test_known_bug_explains_itself_on_one_screen(name: str, tmp_path: Path) -> N
     assert not re.search(r"\b(True|False)\b", "\n".join(counted_lines)), text
     assert len(set(lines)) == len(lines) or is_shrunk, text  # a step may come twice
     entries = re.split(r"\n(?! {9,}\S)", text)
-    assert sum(line.startswith(">") for line in lines) <= 1, text
+    # A shrunk story marks both the step that broke the rule and the violation itself.
+    assert sum(line.startswith(">") for line in lines) <= (2 if is_shrunk else 1), text
     for label, command in (("smaller", "shrink"), ("replay", "replay")):
         (entry,) = (entry for entry in entries if entry.startswith(f"{label:10}"))
         words = shlex.split(entry.replace("\\\n", ""))
