@@ -20,6 +20,7 @@ FINDINGS = {
     "gives-up-at-boot": ("comes back", "it booted before its broker"),
     "subscribes-once": ("still listens", "without a subscription"),
 }
+ASK = 'ask = { every_s = 1, text = "{count}", topic = "dev/{board}/set" }'
 CAMPAIGN = """
 fault = [
     { kind = "delay", ms = 300, at_s = 1, for_s = 3 },
@@ -76,6 +77,11 @@ def test_default_campaign_tells_sound_from_faulty(tmp_path, monkeypatch, bug):
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
     with bench_with_sensors(tmp_path, {"b1": bug}):
         run_brownout("new", "outage", code=0, folder=tmp_path)
+
+        # A real device gets commands only on a topic that the user has named.
+        campaign = tmp_path / "outage.toml"
+        assert load_campaign(str(campaign)).under_test.ask is None
+        campaign.write_text(campaign.read_text().replace("\n[under_test]\n", f"\n[under_test]\n{ASK}\n"))
         verdict, checks = run_campaign(tmp_path, "outage.toml")
     failures = {name: check for name, check in checks.items() if check["verdict"] != "valid"}
     assert verdict == ("valid" if bug == "none" else "invalid"), failures
