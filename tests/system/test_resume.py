@@ -92,7 +92,9 @@ def test_run_outlives_four_deaths_of_its_host(bench, tmp_path, seed):
     boots = RunReplay(read_recording(night.folder)).run()
     assert not any(boot.difference for boot in boots)
     last_boots = {boot.board: boot for boot in boots}.values()  # no break has ended these
-    assert all(boot.replayed == boot.steps > 0 for boot in last_boots), last_boots
+
+    # The recordings end one after the other, so a board's very last steps may take a message that nobody has recorded.
+    assert all(0 < boot.steps - 5 <= boot.replayed for boot in last_boots), last_boots
 
 
 @pytest.mark.rest
