@@ -16,8 +16,9 @@ from all_commands import build_arguments, find_parameter, list_commands, make_ru
 from brownout.cli import main
 from brownout.history.folder import load_history
 from brownout.history.password_search import find_passwords
-from brownout.history.passwords import is_masked_copy, mask_project_file
+from brownout.history.passwords import is_masked_copy, mask_line, mask_project_file, mask_while_recording
 from brownout.history.stored_program import read_stored_program
+from brownout.subjects.own_firmware.lab.console_pattern import ConsolePattern
 from cli_runner import run_brownout
 
 MARK = "MARKED"
@@ -140,6 +141,13 @@ def test_password_that_is_a_word_of_a_pattern_hides_no_line_from_it(word, tmp_pa
     assert {"works", "promised"} <= {event.kind for event in events}
     assert word not in (run / "serial" / "b1.log").read_text() + repr([event.fields for event in events])
     assert find_marks((path for path in run.rglob("*") if path.is_file()), tmp_path / "scratch") == []
+
+
+@pytest.mark.parametrize("pattern", [r"shows (?P<value>\w+)", r"-(?P<value>\d+)$"])
+def test_pattern_takes_no_part_of_a_password(pattern):
+    """A part would not be recognised, and so would be stored as it is."""
+    with mask_while_recording({f"{MARK}-0123456789"}):
+        assert ConsolePattern(pattern).search(mask_line(f"heater shows {MARK}-0123456789")) is None
 
 
 @pytest.mark.rest
