@@ -88,11 +88,11 @@ class OpenOutageScript(OpenScript, OutageScriptInjector):
             self.consoles.skip_earlier_lines(fault)
         super().begin_faults(faults, are_open=are_open)
 
-    def _wait_until_fault_can_start(self, fault: PlannedFault) -> None:
-        return
+    def wait_until_fault_can_start(self, fault: PlannedFault) -> None:
+        """Returns at once, since a test may well hit a board that has not recovered yet."""
 
-    def _let_finished_faults_end(self, at_s: float, waited_s: float) -> None:
-        return
+    def let_finished_faults_end(self, at_s: float, waited_s: float) -> None:
+        """Ends none, since a fault lasts until the user's code heals it."""
 
 
 class DrivenOwnFirmware(DrivenSession, OutageSession):

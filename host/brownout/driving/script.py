@@ -25,13 +25,6 @@ from ..util.clock import WallClock
 STEP_S = MIN_FAULT_S  # the least time between two steps
 LEAD_S = 10 * ROUNDING_S  # a step is waited for, as in its campaign, only if it is given so long before its time
 MIN_DURATION_S = 0.05  # of a campaign
-# What these kinds do, or how they are proven, depends on their length from the start.
-KINDS_THAT_NEED_A_LENGTH = ("link_flap", "bridge", "pause", "skew", "drift", "age")
-
-
-def can_stay_open(kind: str) -> bool:
-    """Whether a fault of this kind, without `for_s`, lasts until it is healed."""
-    return kinds.KINDS[kind].default_duration_s is None and kind not in KINDS_THAT_NEED_A_LENGTH
 
 
 class OpenScript(ScriptInjector):
@@ -44,10 +37,10 @@ class OpenScript(ScriptInjector):
         self._timed_faults: list[PlannedFault] = []  # the script has yet to end these, after their `for_s`
         self._last_step_s = 0.0
 
-    def _run_script(self) -> None:
+    def start_script(self) -> None:
         """Does nothing, since the session's own task carries out the moments."""
 
-    def _note_outlasted_faults(self, step: str) -> None:
+    def note_outlasted_faults(self, step: str) -> None:
         """Does nothing, since no step was planned to lie inside a fault."""
 
     def iter_polls(self, fault: PlannedFault, deadline_ns: int, interval_s: float) -> Iterator[None]:

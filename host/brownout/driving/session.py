@@ -23,7 +23,7 @@ from ..labs.run_part import RunPart
 from ..util.atomic_write import write_text
 from ..util.toml_reader import TomlTable
 from .handover import Handover
-from .script import OpenScript, can_stay_open
+from .script import OpenScript
 
 KEYS_OF_FILES_ONLY = ("at_s", "jitter_s", "instead")
 
@@ -101,7 +101,7 @@ class DrivenSession(BaseSession):
         kind = FAULT_KEYS.get(TomlTable({"kind": kind}, "lab", "fault"), "kind")
         allowed_keys = [key for key in keys_of_kind(kind) if key not in ("kind", *KEYS_OF_FILES_ONLY)]
         TomlTable(dict(keys), "lab", kind).reject_unknown_keys(*allowed_keys)
-        is_open = can_stay_open(kind) and "for_s" not in keys and not keys.get(kinds.FOR_GOOD)
+        is_open = kinds.KINDS[kind].can_stay_open and "for_s" not in keys and not keys.get(kinds.FOR_GOOD)
         is_open = is_open and "when" not in keys and keys.get("tries", 1) == 1  # with these, the boards decide its end
         values = {"kind": kind, "at_s": self.injector.find_next_step_s(), **keys}
         if is_open:

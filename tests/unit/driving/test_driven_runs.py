@@ -8,7 +8,6 @@ import pytest
 from brownout import Lab, UsageError, load_campaign, load_rig, run
 from brownout.config.faults.kinds import KINDS
 from brownout.contracts import Support
-from brownout.driving.script import can_stay_open
 from brownout.util import resources
 from lab_scripts import PUMPS, fail_over, restart_sensor, run_drawn_script, write_sensor
 
@@ -61,7 +60,7 @@ KEYS_BY_KIND = {
 OPEN_KINDS = [
     kind
     for kind, support in load_rig("sim").support.items()
-    if can_stay_open(kind) and support is not Support.ABSENT and KINDS[kind].handler != "sites"
+    if KINDS[kind].can_stay_open and support is not Support.ABSENT and KINDS[kind].handler != "sites"
 ]
 
 

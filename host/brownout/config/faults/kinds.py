@@ -149,10 +149,16 @@ class FaultKind:
     loses_sessions: bool = False  # the broker forgets its subscriptions
     erases_files: bool = False  # the boards rightly lose all that they have stored
     makes_copies: bool = False  # of messages
+    needs_length: bool = False  # what it does, or how it is proven, depends on its duration from the start
 
     @property
     def has_duration(self) -> bool:
         return self.default_duration_s != 0
+
+    @property
+    def can_stay_open(self) -> bool:
+        """Whether a fault that a test begins without `for_s` lasts until the test heals it."""
+        return self.default_duration_s is None and not self.needs_length
 
 
 _MESSAGE_FILTER_PARAMETERS = (
@@ -308,7 +314,7 @@ _ALL_KINDS = (
                                                 " (`tc`), the limit applies to all traffic to a board together"),
               )),
     FaultKind("link_flap", "link", "the boards are isolated and reconnected several times",
-              LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True,
+              LINKS, "one", random_selectors=MINORITY_SELECTORS, allowed_in_nemesis=True, needs_length=True,
               link_effect=CUT, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 50, default=3,
                                  meaning="how many times the network is cut within `for_s`"),
@@ -357,7 +363,7 @@ _ALL_KINDS = (
                   FaultParameter("site", "site", required=True, meaning="the site whose broker is killed"),
               )),
     FaultKind("bridge", "broker", "the bridge between the brokers of two sites is cut; each side runs on its own",
-              SITES, stops_broker=True, link_effect=CUT, parameters=(
+              SITES, stops_broker=True, link_effect=CUT, needs_length=True, parameters=(
                   FaultParameter("between", "sites", required=True,
                                  meaning="two neighbouring sites, in the order of `[sites]`"),
               )),
@@ -413,7 +419,7 @@ _ALL_KINDS = (
 "rig without power switches always uses `halt`")),
               )),
     FaultKind("pause", "board", "the board freezes and then resumes, as in a long garbage collection or erase",
-              PAUSE, "one", separation=ISOLATES_BOARDS,
+              PAUSE, "one", separation=ISOLATES_BOARDS, needs_length=True,
               link_effect=CUT, freezes_boards=True, may_restart_boards=True, hides_work=True),
     *(
         FaultKind(name, "board", f"a malicious board {summary}", MALICIOUS, "malicious", 2.0, _VICTIM_PARAMETERS,
@@ -468,12 +474,12 @@ _ALL_KINDS = (
               )),
     FaultKind("skew", "clock",
               "the board's clock jumps ahead; after the fault's duration, it stops until real time catches up",
-              CONDITION, "one", clock_effect=STEPS_AND_WAITS, parameters=(
+              CONDITION, "one", clock_effect=STEPS_AND_WAITS, needs_length=True, parameters=(
                   FaultParameter("ms", "integer", 20, 3_600_000, required=True, unit="milliseconds",
                                  meaning="how far the clock is set ahead"),
               )),
     FaultKind("drift", "clock", "the board's clock runs too fast or too slow",
-              CONDITION, "one", clock_effect=RUNS_OFF, parameters=(
+              CONDITION, "one", clock_effect=RUNS_OFF, needs_length=True, parameters=(
                   FaultParameter("ppm", "integer", -900_000, 9_000_000, required=True, unit="parts per million",
                                  meaning="the clock's rate error; a negative value makes it slow"),
               )),
@@ -494,7 +500,7 @@ _ALL_KINDS = (
               )),
     FaultKind("age", "clock", "the values of `ticks_ms()` that a program does not renew grow 6.3 days old, which is"
               " more than `ticks_diff` can tell. They stay so until the board restarts",
-              WORLD, "all", may_restart_boards=True, hides_work=True),
+              WORLD, "all", may_restart_boards=True, hides_work=True, needs_length=True),
     FaultKind("pressure", "memory",
               "the boards' heap is filled until only a chosen amount is free; a restart frees it. The simulator instead"
               " makes an allocation fail at random",

@@ -78,7 +78,7 @@ class ClientScriptInjector(ScriptInjector):
         for index, board in moment.repeats:
             self._requests.repeat(index, board)
         if moment.starts or moment.requests:
-            self._note_outlasted_faults(f"the step at {moment.at_s:g} s")
+            self.note_outlasted_faults(f"the step at {moment.at_s:g} s")
 
     def _switch_faults(self, moment: Moment) -> None:
         """Starts and ends the faults of this moment, and begins to count the messages that its waits need."""

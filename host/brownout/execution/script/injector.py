@@ -56,7 +56,7 @@ class ScriptInjector(FaultInjector):
 
     def start(self) -> None:
         super().start()
-        self._tasks.append(self.testbed.clock.start(self._run_script, "script"))
+        self.start_script()
 
     def abort(self) -> None:
         super().abort()
@@ -66,6 +66,19 @@ class ScriptInjector(FaultInjector):
     def _let_all_faults_end(self) -> None:
         for turn in self._end_turns.values():
             turn.set()
+
+    # Hooks for a script whose moments are not known in advance.
+
+    def start_script(self) -> None:
+        """Starts the task that carries out the moments."""
+        self._tasks.append(self.testbed.clock.start(self._run_script, "script"))
+
+    def note_outlasted_faults(self, step: str) -> None:
+        """A sag or a flapping link follows a curve of its own, which cannot wait for the steps inside it."""
+        for fault in self._self_timed_faults:
+            if fault.id in self._ended and not self._end_turns[fault.id].is_set():
+                self._note_late(step, f"{describe_fault(fault)} was over by then")
+                self._end_turns[fault.id].set()
 
     # What a subject supplies.
 
@@ -157,13 +170,6 @@ class ScriptInjector(FaultInjector):
             self._wait_for_restarted_boards()
         self._carry_out_waits(moment.waits)
         self.script_record["steps"] += len(moment.starts) + len(moment.requests) + len(moment.waits)
-
-    def _note_outlasted_faults(self, step: str) -> None:
-        """A sag or a flapping link follows a curve of its own, which cannot wait for the steps inside it."""
-        for fault in self._self_timed_faults:
-            if fault.id in self._ended and not self._end_turns[fault.id].is_set():
-                self._note_late(step, f"{describe_fault(fault)} was over by then")
-                self._end_turns[fault.id].set()
 
     def _start_faults(self, faults: Sequence[PlannedFault]) -> None:
         for fault in faults:

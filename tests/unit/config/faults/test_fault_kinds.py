@@ -38,6 +38,7 @@ KIND_SETS = (
         "cut cycle power_flap blackout reset cut_mid_write sag isolate split loss delay bandwidth link_flap roaming"
         " broker_kill broker_stall trap unplug",
     ),
+    (kinds.kinds_where(lambda kind: kind.needs_length), "link_flap bridge pause skew drift age"),
     (kinds.JOURNAL_LOSS_KINDS, "wipe restore bitrot"),
     (kinds.POWER_FAULTS, "cut cycle power_flap blackout reset cut_mid_write wipe"),
     (kinds.SUPPLY_KINDS, "sag"),

@@ -70,7 +70,7 @@ class RecoveryAwareInjector(FaultInjector):
 
     def wait_for_start_time(self, fault: PlannedFault) -> None:
         try:
-            self._wait_until_fault_can_start(fault)
+            self.wait_until_fault_can_start(fault)
         finally:
             self._hold_clock(paused=False)
             with self._lock:
@@ -97,7 +97,8 @@ class RecoveryAwareInjector(FaultInjector):
                 if has_cut or self.no_new_faults.wait(POLL_INTERVAL_S):
                     break
 
-    def _wait_until_fault_can_start(self, fault: PlannedFault) -> None:
+    def wait_until_fault_can_start(self, fault: PlannedFault) -> None:
+        """A hook that holds a fault back until it is due, and its boards have recovered from the one before."""
         boards = fault.boards or self.testbed.names
         # Waiting for a new sign would put every cut just after one, so a sign that is not overdue is enough.
         healthy_since_ns: int | None = None

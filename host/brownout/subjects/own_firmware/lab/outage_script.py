@@ -77,7 +77,7 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
         for index in moment.requests:
             self.giver.give(self._inputs[index])
         if self._has_timed_input(moment):
-            self._note_outlasted_faults(f"the input at {moment.at_s:g} s")
+            self.note_outlasted_faults(f"the input at {moment.at_s:g} s")
 
     def _has_timed_input(self, moment: Moment) -> bool:
         """Only such an input can come late. The campaign gives one with `each_fault` no exact place."""
@@ -104,11 +104,14 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
         """Has no timeout, since the campaign's own limits say how long a fault may wait for its boards."""
         at_s, started_ns = self.campaign_clock.elapsed_s(), self.testbed.now_ns()
         while not super()._wait_until(condition, POLL_S):  # the return of power is not notified
-            self._let_finished_faults_end(at_s, (self.testbed.now_ns() - started_ns) / 1e9)
+            self.let_finished_faults_end(at_s, (self.testbed.now_ns() - started_ns) / 1e9)
         return True
 
-    def _let_finished_faults_end(self, at_s: float, waited_s: float) -> None:
-        """Boards may not get ready while another fault lasts. That one ends on time, unless a step belongs in it."""
+    def let_finished_faults_end(self, at_s: float, waited_s: float) -> None:
+        """A hook that is called while a step waits for the boards.
+
+        They may not get ready while another fault lasts. That one ends on time, unless a step belongs in it.
+        """
         for fault in list(self._unfinished.values()):
             turn, end_s = self._end_turns.get(fault.id), planned_end_s(fault)
             if turn is None or turn.is_set() or end_s > at_s + waited_s:
