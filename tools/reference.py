@@ -467,6 +467,10 @@ examples show each driver's extra keys; `volts` is the normal voltage of an adju
 The column "reads back" says how Brownout confirms that an outlet is on or off. `gpioset` leaves a process running to
 hold each pin; with libgpiod 1, a pin's level is known only while that process runs.
 
+A rig file with an outlet that its driver lacks is refused. Our drivers ignore `http_proxy` and `~/.curlrc`, and those
+that use `curl` wait up to 10 s for a busy device. `brownout power cycle` always ends with the order "on", even if the
+state cannot be read.
+
 """
 NETWORK_SWITCHES_SECTION = """
 ## PoE switches and Kasa plugs
@@ -506,7 +510,12 @@ commands, even if they exited with an error. `numbers` lists the outlets, and `P
 def drivers_page() -> str:
     """Builds the page from each driver's docstring (its first line and the sample below it), OPTIONS and PROVES."""
     from brownout import drivers
-    from brownout.config.rig.outlets import DRIVERS, describe_readback_guarantee, driver_option_names
+    from brownout.config.rig.outlets import (
+        DRIVERS,
+        describe_numbering,
+        describe_readback_guarantee,
+        driver_option_names,
+    )
     from brownout.labs.bench.owner_script import udev_rules
 
     rows, samples = [], []
@@ -519,6 +528,7 @@ def drivers_page() -> str:
             (
                 inline_code(name),
                 linked_summary,
+                describe_numbering(name),
                 ", ".join(map(inline_code, driver_option_names(name))),
                 describe_readback_guarantee(name),
             )
@@ -534,7 +544,7 @@ def drivers_page() -> str:
         (
             "# Power drivers\n\n" + GENERATED_NOTE + "\nSource: the files in `host/brownout/drivers/`.\n\n",
             DRIVERS_INTRODUCTION,
-            markdown_table(("driver", "controls", "extra keys", "reads back"), rows),
+            markdown_table(("driver", "controls", "outlets", "extra keys", "reads back"), rows),
             *samples,
             NETWORK_SWITCHES_SECTION,
             CUSTOM_DRIVER_SECTION.format((ROOT / "tools" / "relays.py").read_text(encoding="utf-8")),

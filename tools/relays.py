@@ -2,6 +2,8 @@
 
 OPTIONS = ("command",)  # extra keys in [power.NAME], besides driver, gateway and device
 PROVES = "the state that the relay reports"
+OUTLETS = range(1, 9)  # optional: a rig file with another number is refused
+STATES = {"on": True, "off": False}  # any other answer is an error
 
 
 class Relays:
@@ -16,7 +18,7 @@ class Relays:
         return [[self.command, str(number)] for number in numbers]
 
     def read(self, texts, numbers):  # parses their output into {number: whether it is on}
-        return {number: text.strip() == "on" for number, text in zip(numbers, texts, strict=True)}
+        return {number: STATES[text.strip()] for number, text in zip(numbers, texts, strict=True)}
 
 
 DRIVER = Relays

@@ -139,7 +139,7 @@ def test_ctrl_c_at_a_drawn_moment_of_the_faults_leaves_the_rig_healed(seed: int,
 def test_failed_cycle_restores_power_or_reports_boards(desk: FaultySwitchDesk) -> None:
     desk.mode_file.write_text("deaf-on")
     output = desk.run_brownout("power", "cycle", "b2", "b3", code=4)
-    assert "b2 has no power: its switch says off, b3 has no power: its switch says off" in output
+    assert "b2, b3 may have stayed off: power on: the switch of b2, b3 does not say on" in output
     assert desk.powered_off_boards() == ["b2", "b3"]
     desk.mode_file.write_text("deaf-off")
     assert "b1 does not say off" in desk.run_brownout("power", "cycle", "b1", "b3", code=4)

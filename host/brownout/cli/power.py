@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from ..errors import RigError, UsageError, join_with_cleanup_error
+from ..errors import RigError, UsageError
+from ..hardware.power_cycle import switch_on_afterwards
 from .common import (
     NO_POWER_SWITCH_MESSAGE,
     TimeParamType,
@@ -74,17 +75,16 @@ def _run_power_actions(
             )
         if not trust_switches:
             _require_sound_outlets(open_rig, names, actions)
-        try:
-            for index, action in enumerate(actions):
-                if index:
-                    time.sleep(pause_s)
-                (open_rig.switch_on if action == "on" else getattr(open_rig.power, action))(names)
-                if action == "off":
-                    _require_boards_off(open_rig, names)
-        except BaseException as error:
-            if actions == ("off", "on"):
-                _restore_power_after_error(open_rig, names, error)
-            raise
+        if actions == ("off", "on"):
+            with switch_on_afterwards(names, open_rig.switch_on):
+                _switch_off(open_rig, names)
+                time.sleep(pause_s)
+        elif actions == ("off",):
+            _switch_off(open_rig, names)
+        elif actions == ("on",):
+            open_rig.switch_on(names)
+        elif actions == ("reset",):
+            open_rig.power.reset(names)
         open_rig.wait_for_powered_ports(names)
         states = open_rig.power.state(names)
     print_result(
@@ -110,8 +110,9 @@ def _require_sound_outlets(open_rig: OpenRig, names: Sequence[str], actions: Seq
         )
 
 
-def _require_boards_off(open_rig: OpenRig, names: Sequence[str]) -> None:
+def _switch_off(open_rig: OpenRig, names: Sequence[str]) -> None:
     """Raises RigError if a board stays on, after it has switched that outlet on again: it may feed another board."""
+    open_rig.power.off(names)
     deadline_s = time.monotonic() + OFF_WITHIN_S
     while powered := [name for name, state in open_rig.power.state(names).items() if state.on]:
         if time.monotonic() > deadline_s:
@@ -127,17 +128,6 @@ def _format_state(state: PowerState) -> str:
     if state.on:
         return text + (STILL_POWERED_NOTE if switch == "off" else "")
     return text + (NO_PORT_NOTE if switch == "on" else "")
-
-
-def _restore_power_after_error(open_rig: OpenRig, names: Sequence[str], error: BaseException) -> None:
-    """After an error, switches on the boards that should end up on. If that fails too, RigError reports both."""
-    try:
-        open_rig.ensure_powered(names)
-    except RigError as restore_error:
-        raise RigError(
-            join_with_cleanup_error(error, restore_error) if isinstance(error, RigError) else str(restore_error),
-            definite=False,
-        ) from error
 
 
 @boards_command_decorator(power)

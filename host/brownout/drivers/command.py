@@ -21,6 +21,8 @@ from ..errors import RigError, UsageError
 
 OPTIONS = ("on", "off", "state")
 PROVES = "the output of your `state` command, if you give one"
+OUTLETS = range(65536)
+NUMBERING = "from 0; your commands get the number as it is"
 STATE_BY_OUTPUT = {"1": True, "on": True, "0": False, "off": False}
 # the placeholders of every kind of template
 PLACEHOLDER_NAMES = ("device", "outlet", "board", "port", "operation", "byte")

@@ -18,17 +18,25 @@ from ..errors import RigError
 
 OPTIONS = ("backend", "python")
 PROVES = "the state that the PDU reports"
+NUMBERING = "as the back end counts, most from 1 (their sources in `labgrid/driver/power`)"
+BACKENDS_FROM_ONE = (
+    "apc", "digipower", "digitalloggers_http", "eaton", "eg_pms2_network", "eth008", "gude", "gude24", "gude8031",
+    "gude8210", "gude8225", "gude8316", "netio", "netio_kshell", "poe_mib", "raritan", "rpm1521", "sentry", "siglent",
+    "ubus",
+)  # fmt: skip
 POWER_SCRIPT = """\
 import sys
 sys.path[:] = [path for path in sys.path if path]
-import importlib
+import importlib, os
+os.environ["no_proxy"] = "*"
 name, host, index, value = sys.argv[1:]
 if not name.isidentifier():
     sys.exit("no back end: " + name)
 backend = importlib.import_module("labgrid.driver.power." + name)
 port = getattr(backend, "PORT", None)
 if value == "?":
-    print(int(bool(backend.power_get(host, port, index))))
+    state = backend.power_get(host, port, index)
+    print("no state" if state is None else int(bool(state)))
 else:
     backend.power_set(host, port, index, value == "1")
 """
@@ -76,4 +84,8 @@ class LabgridPower:
         return {number: text.strip() == "1" for number, text in zip(numbers, texts, strict=True)}
 
 
-DRIVER = LabgridPower
+def list_outlets(options: Mapping[str, object]) -> range:
+    return range(1 if options.get("backend") in BACKENDS_FROM_ONE else 0, 65536)
+
+
+DRIVER, OUTLETS = LabgridPower, list_outlets

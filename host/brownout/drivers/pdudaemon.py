@@ -14,8 +14,12 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
+from ..util.curl import build_curl_command
+
 OPTIONS = ("url",)
 PROVES = "nothing"
+OUTLETS = range(65536)
+NUMBERING = "from 0; PDUDaemon gets the number as it is, as `port`"
 
 
 class Pdudaemon:
@@ -27,11 +31,8 @@ class Pdudaemon:
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
         base = quote(self.url, safe=":/.[]-") + f"/power/control/{'on' if on else 'off'}"
-        return [
-            ["curl", "--globoff", "-fsS", "--max-time", "10", "--",
-             f"{base}?hostname={quote(self.device, safe='')}&port={number}"]
-            for number in numbers
-        ]  # fmt: skip
+        hostname = quote(self.device, safe="")
+        return [build_curl_command(f"{base}?hostname={hostname}&port={number}", timeout_s=10) for number in numbers]
 
     def query(self, numbers: Sequence[int]) -> list[list[str]]:
         return []

@@ -7,7 +7,7 @@
     volts = 3.3               # 0.8 to 5.0 V, in steps of a millivolt, 1 A at most
     python = "/home/pi/ppk2/bin/python"
 
-The kit has one outlet, number 1. It cuts the power as soon as its port closes, so a process on the gateway keeps the
+The kit has one outlet. It cuts the power as soon as its port closes, so a process on the gateway keeps the
 port open from the first `on` until a minute after the last `off`. `KillUserProcesses=yes` in logind.conf would kill
 that process. Proves: the last command sent to the kit, the voltage setting it reports, and the current it measures.
 """
@@ -24,6 +24,8 @@ from ..errors import RigError, UsageError
 
 OPTIONS = ("volts", "python")
 PROVES = "the last command sent to the kit, its voltage setting, and the measured current"
+OUTLETS = range(1, 2)
+NUMBERING = "only 1, since the kit has one output (ppk2-api's `toggle_DUT_power`)"
 MIN_VOLTS, MAX_VOLTS = 0.8, 5.0  # outside this range, ppk2-api silently sets the nearest limit
 HOLDER_SCRIPT_PATH = Path(__file__).parent.parent / "on_gateway" / "ppk2_holder.py"
 # Sends a request to the process that holds the kit's port. If there is no such process, the output is off.
@@ -31,7 +33,9 @@ REQUEST_SCRIPT = """\
 import os, socket, sys
 place = "~/.brownout/ppk2-" + os.path.basename(os.path.realpath(sys.argv[1]))
 with socket.socket(socket.AF_UNIX) as kit:
-    if kit.connect_ex(os.path.expanduser(place)):
+    try:
+        kit.connect(os.path.expanduser(place))
+    except (FileNotFoundError, ConnectionRefusedError):
         print('{"on": false, "samples": []}')
     else:
         kit.sendall(" ".join(sys.argv[2:]).encode())

@@ -1,12 +1,12 @@
 """Shelly plugs and relays, over HTTP from the gateway: https://shelly-api-docs.shelly.cloud
 
     [power.socket]
-    driver = "shelly"         # its outlets are numbered from 0
+    driver = "shelly"
     gateway = "east"
     device = "192.0.2.8"      # if it has a password, put that in ~/.netrc on the gateway, for the user admin
     generation = 2            # the device's generation, which selects the HTTP API: 1, or 2 for all later ones
 
-Outlets are numbered from 0, as on the device. Proves: the state that the device reports.
+Proves: the state that the device reports.
 """
 
 from __future__ import annotations
@@ -16,9 +16,12 @@ from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
 from ..errors import RigError
+from ..util.curl import build_curl_command
 
 OPTIONS = ("generation",)
 PROVES = "the state that the device reports"
+OUTLETS = range(65536)
+NUMBERING = "from 0 (`id` of `Switch.Set`, or `/relay/0`, in Shelly's API manual)"
 
 
 class Shelly:
@@ -33,7 +36,7 @@ class Shelly:
     def _curl_command(self, path: str) -> list[str]:
         """Uses whichever authentication the device asks for: basic in generation 1, SHA-256 digest in later ones."""
         url = f"http://{quote(self.device, safe='.:[]-')}{path}"
-        return ["curl", "--globoff", "-fsS", "--anyauth", "--netrc-optional", "--max-time", "5", "--", url]
+        return build_curl_command(url, "--anyauth", "--netrc-optional")
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
         if self.is_generation_1:

@@ -23,6 +23,7 @@ from ..errors import RigError
 
 OPTIONS = ("model", "serial", "channels", "volts")
 PROVES = "the output state that the supply reports, and the measured voltage and current"
+NUMBERING = "only 1; with `channels = true` from 1, as `sigrok-cli --show` lists the channel groups"
 QUERIED_KEYS = ("enabled", "voltage", "current")
 MAX_OFF_CURRENT_A = 0.005  # a supply may measure up to this current at an output that is off
 # sigrok needs the kernel's name for a serial port: it reads the colons in other names as its own separators.
@@ -105,4 +106,9 @@ class Sigrok:
         raise RigError(f"sigrok {self.device}: answered {text.strip()[:200]!r}", definite=False)
 
 
-DRIVER = Sigrok
+def list_outlets(options: Mapping[str, object]) -> range:
+    """Without channels, every number would switch the same output."""
+    return range(1, 65536 if options.get("channels") else 2)
+
+
+DRIVER, OUTLETS = Sigrok, list_outlets

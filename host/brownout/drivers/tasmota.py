@@ -17,9 +17,13 @@ from collections.abc import Mapping, Sequence
 from urllib.parse import quote
 
 from ..errors import RigError
+from ..util.curl import build_curl_command
 
 OPTIONS = ("over",)
 PROVES = "the state that the plug reports if HTTP is used, and nothing if MQTT is used"
+OUTLETS = range(1, 33)
+NUMBERING = "1 to 32; 0 would switch all of them (`CmndPower` and `MAX_RELAYS` in Tasmota's source)"
+STATE_BY_TEXT = {"on": True, "1": True, "off": False, "0": False}
 
 
 class Tasmota:
@@ -33,8 +37,8 @@ class Tasmota:
 
     def _curl_command(self, command: str) -> list[str]:
         base_url = f"http://{quote(self.device, safe='.:[]-')}/"
-        argv = ["curl", "--globoff", "-fsS", "--netrc-optional", "--max-time", "5", "--referer", base_url]
-        return [*argv, "--", f"{base_url}cm?cmnd={quote(command, safe='')}"]
+        url = f"{base_url}cm?cmnd={quote(command, safe='')}"
+        return build_curl_command(url, "--netrc-optional", "--referer", base_url)
 
     def switch(self, numbers: Sequence[int], on: bool) -> list[list[str]]:
         state = "ON" if on else "OFF"
@@ -46,14 +50,19 @@ class Tasmota:
         return [] if self.uses_mqtt else [self._curl_command(f"Power{number}") for number in numbers]
 
     def read(self, texts: Sequence[str], numbers: Sequence[int]) -> dict[int, bool | None]:
-        states: dict[int, bool | None] = {}
-        for number, text in zip(numbers, texts, strict=True):
-            try:
-                answer = json.loads(text)
-                states[number] = {"ON": True, "OFF": False}[answer.get(f"POWER{number}", answer.get("POWER"))]
-            except (ValueError, KeyError, AttributeError, TypeError):
-                raise RigError(f"tasmota {self.device}: answered {text[:80]!r}", definite=False) from None
-        return states
+        return {number: self._parse_state(text, number) for number, text in zip(numbers, texts, strict=True)}
+
+    def _parse_state(self, text: str, number: int) -> bool:
+        problem = f"tasmota {self.device}: answered {text[:80]!r}"
+        try:
+            answer = json.loads(text)
+            state_text = str(answer[f"POWER{number}" if f"POWER{number}" in answer else "POWER"]).lower()
+        except (ValueError, KeyError, TypeError):
+            raise RigError(problem, definite=False) from None
+        if state_text not in STATE_BY_TEXT:
+            advice = "enter `StateText1 OFF` and `StateText2 ON` at the plug's console"
+            raise RigError(f"{problem}, which is neither on nor off; {advice}", definite=False)
+        return STATE_BY_TEXT[state_text]
 
 
 DRIVER = Tasmota

@@ -19,6 +19,8 @@ from ..errors import RigError
 
 OPTIONS: tuple[str, ...] = ()
 PROVES = "the port state that the hub reports"
+OUTLETS = range(1, 15)
+NUMBERING = "1 to 14 (`MAX_HUB_PORTS` in uhubctl.c)"
 UDEV = (  # access to the hubs and, from Linux 6.0, to the sysfs files that switch their ports
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", MODE="0664", GROUP="dialout"',
     'SUBSYSTEM=="usb", DRIVER=="hub|usb", '
@@ -26,6 +28,8 @@ UDEV = (  # access to the hubs and, from Linux 6.0, to the sysfs files that swit
 )
 PERMISSION_ADVICE = "the user lacks permission; see the udev rules in docs/reference/power-drivers.md"
 _PORT_LINE_PATTERN = re.compile(r"^  Port (\d+): ([0-9a-f]{4})( .*)?$", re.MULTILINE)
+_HUB_START_PATTERN = re.compile(r"^(?=Current status for hub )", re.MULTILINE)
+_PORT_COUNT_PATTERN = re.compile(r"Current status for hub .*, (\d+) ports")
 _HUB_VERSION_PATTERN = re.compile(r"^Current status for hub .*, USB (\d)", re.MULTILINE)
 
 
@@ -66,15 +70,28 @@ class Uhubctl:
         return self._build_uhubctl_commands(numbers)
 
     def read(self, texts: Sequence[str], numbers: Sequence[int]) -> dict[int, bool]:
-        states: dict[int, bool] = {}
-        for text in texts:
-            for port, _status, flags in _PORT_LINE_PATTERN.findall(text):
-                powered = "power" in (flags or "").split(" [")[0].split()
-                states[int(port)] = states.get(int(port), False) or powered
-        missing = [str(number) for number in numbers if number not in states]
+        """A port is on if any half of the hub says so, and off only if each half says so.
+
+        If a half does not answer, uhubctl prints a negative status or no line for the port, and still exits with 0.
+        """
+        halves = [half for text in texts for half in _HUB_START_PATTERN.split(text) if half.strip()]
+        reports = {number: _list_port_states(halves, number) for number in numbers}
+        missing = [str(number) for number, states in reports.items() if True not in states and states != {False}]
         if missing:
             raise RigError(f"uhubctl: hub {self.device} does not report port {', '.join(missing)}", definite=False)
-        return {number: states[number] for number in numbers}
+        return {number: True in states for number, states in reports.items()}
+
+
+def _list_port_states(halves: Sequence[str], number: int) -> set[bool | None]:
+    """What the halves that have this port say of its power; None for one that says nothing."""
+    states: set[bool | None] = set()
+    for half in halves:
+        flags_by_port = {int(port): flags for port, _status, flags in _PORT_LINE_PATTERN.findall(half)}
+        if number in flags_by_port:
+            states.add("power" in flags_by_port[number].split(" [")[0].split())
+        elif (port_count := _PORT_COUNT_PATTERN.match(half)) and number <= int(port_count[1]):
+            states.add(None)
+    return states
 
 
 DRIVER = Uhubctl

@@ -18,6 +18,8 @@ from ..errors import RigError
 
 OPTIONS = ("inverted",)
 PROVES = "the state that the relay reports, if the module can report it"
+OUTLETS = range(1, 9)
+NUMBERING = "1 to 8; 0 would rename the module, and 9 switch all relays (usbrelay's README)"
 UDEV = tuple(
     f'SUBSYSTEM=="hidraw", ATTRS{{idVendor}}=="{vendor}", ATTRS{{idProduct}}=="{product}", MODE="0660", GROUP="dialout"'
     for vendor, product in (("16c0", "05df"), ("0519", "2018"))

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from functools import partial
 
+from ..errors import RigError
 from ..history.absences import STUCK
 from ..util.clock import Task
 from .board_watch import BoardWatch
@@ -66,6 +67,12 @@ class BoardRescue:
             return now_ns - powered_ns >= 2 * limit_ns
         return now_ns - absences[-1].from_ns >= limit_ns
 
+    def _may_be_switched_off(self, board: str) -> bool:
+        try:
+            return self._testbed.power.state([board])[board].evidence.get("switch") in ("off", "unknown")
+        except RigError:
+            return True
+
     def _cycle_power(self, board: str) -> None:
         """The switch refuses to cut the power if the board's budget is spent."""
         testbed, step, started_ns = self._testbed, f"the power cycle of {board}", self._testbed.now_ns()
@@ -77,7 +84,7 @@ class BoardRescue:
                 testbed.clock.sleep(OFF_S)
             finally:
                 # A command that has failed may have acted.
-                if is_off or testbed.power.state([board])[board].evidence.get("switch") == "off":
+                if is_off or self._may_be_switched_off(board):
                     testbed.power.on([board])
         except Exception as error:  # a user's driver may raise anything
             self._log.begin(step, error, started_ns, boards=[board])

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import partial
 
 from ..contracts import Power, Switches
 from ..errors import HealError, RigError
+from ..hardware.gateway.patience import GatewayUnreachableError
 
 RETRY_TIMEOUT_S = 20.0  # how long to retry if gateways are remote; a local one gets a single attempt
 RETRY_INTERVAL_S = 0.5
@@ -28,19 +30,26 @@ class StillPoweredOffError(RigError):
 
 def ensure_powered(power: Power, boards: Sequence[str], wait_for_ports: Callable[[Sequence[str]], None]) -> list[str]:
     """Switches on those of these boards that are off, and returns them. Raises RigError if any stay off."""
-    powered_off = _powered_off_boards(power, boards)
+    try:
+        powered_off = list(_powered_off_boards(power, boards))
+    except GatewayUnreachableError:
+        raise
+    except RigError:  # a switch that cannot be read may still obey
+        with suppress(RigError):
+            power.on(boards)
+        raise
     if not powered_off:
         return []
     error_suffix = ""
     try:
-        power.on(list(powered_off))
+        power.on(powered_off)
     except RigError as error:  # the next reading of the switches decides
         error_suffix = f"; {error}"
-    wait_for_ports(list(powered_off))
-    if still_off := _powered_off_boards(power, list(powered_off)):
+    wait_for_ports(powered_off)
+    if still_off := _powered_off_boards(power, powered_off):
         message = ", ".join(f"{board} {reason}" for board, reason in still_off.items())
         raise StillPoweredOffError(list(still_off), f"{message}{error_suffix}")
-    return list(powered_off)
+    return powered_off
 
 
 def _powered_off_boards(power: Power, boards: Sequence[str]) -> dict[str, str]:
@@ -48,7 +57,9 @@ def _powered_off_boards(power: Power, boards: Sequence[str]) -> dict[str, str]:
     reasons = {}
     for board, state in power.state(boards).items():
         switch_state = state.evidence.get("switch", "on" if state.on else "off")
-        if switch_state != "on":
+        if switch_state == "unknown":
+            reasons[board] = "may have no power: its switch cannot be read"
+        elif switch_state != "on":
             reasons[board] = f"has no power: its switch says {switch_state}"
         elif not state.on:
             reasons[board] = (

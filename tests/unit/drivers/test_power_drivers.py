@@ -147,7 +147,7 @@ def test_driver_bug_is_reported_on_use(tmp_path: Path, example_driver_source: st
     for old_text, new_text, method, message in (
         ("[[self.command, str(number), ", "[[self.comand, ", "switch", r"relays\.py:\d+: AttributeError"),
         ("return [[self.command, str(number)] for", "return [self.command for", "query", "a list of commands"),
-        ('text.strip() == "on" for', "text for", "read", "True or False for each outlet"),
+        ("STATES[text.strip()] for", "text for", "read", "True or False for each outlet"),
     ):
         assert old_text in example_driver_source
         driver_file.write_text(example_driver_source.replace(old_text, new_text))

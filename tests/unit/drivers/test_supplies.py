@@ -205,8 +205,9 @@ def test_sigrok_output_is_parsed_into_readings() -> None:
             korad.measured(malformed_output, 1)
 
 
-def test_supply_off_with_current_is_queried_again() -> None:
+def test_supply_off_with_current_is_queried_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """libsigrok takes whatever is in its memory for the state, where a Korad has not answered."""
+    monkeypatch.setattr("brownout.labs.bench.power.UNREADABLE_TIMEOUT_S", 0.0)
     replies = ["false\n3.3\n0.042\n", "true\n3.3\n0.042\n"] + ["false\n3.3\n0.042\n"] * 2
 
     class ScriptedGateway(LocalGateway):

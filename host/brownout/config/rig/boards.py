@@ -35,6 +35,7 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import REQUIRED, TomlTable, read_toml
 from .health_checks import OVERRIDE_KEYS, BoardOverrides, read_board_overrides
+from .outlets import read_board_outlet
 
 _MAC_PATTERN = re.compile(r"[0-9a-f]{2}(:[0-9a-f]{2}){5}", re.ASCII)
 _TAG_PATTERN = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}", re.ASCII)
@@ -376,7 +377,7 @@ def _read_board(
         table,
         gateway=one_of(gateways),
         access_point=one_of(document.get_named_tables("access_point")),
-        outlet=TEXT.read_by(_read_outlet, document=document),
+        outlet=TEXT.read_by(read_board_outlet, document=document),
         clock_mhz=TEXT.read_by(lambda *_place: read_clock_mhz(table, model)),
     )
     line_settings = values["dtr"], values["rts"], values.get("baud_rate", 0)
@@ -420,14 +421,6 @@ def read_clock_mhz(table: TomlTable, model: str) -> int:
             "clock_mhz", f"{mhz} MHz cannot be derived from the 12 MHz crystal", "125, 133, 150, 200 and others"
         )
     return mhz
-
-
-def _read_outlet(table: TomlTable, key: str, document: TomlTable) -> str:
-    text: str = table.get_text(key)
-    name, _, number = text.rpartition("/")
-    if text and (name not in document.get_named_tables("power") or not (number.isascii() and number.isdigit())):
-        raise table.make_error("outlet", repr(text), "NAME/NUMBER, an outlet of a table [power.NAME]")
-    return text
 
 
 def _outlet_identity(board: BoardSpec, document: TomlTable) -> tuple[object, str]:

@@ -1,14 +1,16 @@
 """Finds the power drivers that rig files name: those in drivers/, and the user's own files beside a rig file.
 
 A driver is a module that defines three names. OPTIONS: its own keys in [power.NAME]. PROVES: what reading back an
-outlet proves. DRIVER: a class that implements contracts.Outlets, constructed from a device and the options. This module
-must not switch anything.
+outlet proves. DRIVER: a class that implements contracts.Outlets, constructed from a device and the options. Ours also
+define OUTLETS, the range of their outlets' numbers or a function of the options that returns it, and NUMBERING, which
+says that in words and names its source. This module must not switch anything.
 """
 
 from __future__ import annotations
 
 import importlib
 import pkgutil
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -27,10 +29,12 @@ from ...util.toml_reader import MAX_DOCUMENT_BYTES, REQUIRED, TomlTable, short_r
 
 MIN_VOLTS, DEFAULT_VOLTS, MAX_VOLTS = 0.5, 3.3, 60.0
 CUSTOM_DRIVER_HINT = "a file of your own beside the rig file, such as my_switch.py"
+ANY_OUTLET = range(65536)  # for a user's driver that declares none
 REQUIRED_NAMES = {  # the names that a driver module must define
     "OPTIONS": "a tuple with the names of its own keys in [power.NAME]",
     "PROVES": "a string that says what reading back an outlet proves",
     "DRIVER": "a class with the methods switch, query and read",
+    "OUTLETS": "if at all, as the range of its outlets' numbers, such as range(1, 9)",
 }
 
 
@@ -94,6 +98,34 @@ def describe_readback_guarantee(driver: str) -> str:
     return str(_driver_module(driver).PROVES)
 
 
+def list_outlet_numbers(driver: str, options: Mapping[str, object]) -> range:
+    """The outlets that the driver can switch one by one. Another number may be an order to all of them, or worse."""
+    outlets = getattr(_driver_module(driver), "OUTLETS", ANY_OUTLET)
+    numbers: range = outlets(options) if callable(outlets) else outlets
+    return numbers
+
+
+def describe_numbering(driver: str) -> str:
+    return str(getattr(_driver_module(driver), "NUMBERING", ""))
+
+
+def read_board_outlet(table: TomlTable, key: str, document: TomlTable) -> str:
+    """Reads a board's `outlet`, which must be one that its switch has."""
+    text: str = table.get_text(key)
+    if not text:
+        return text
+    name, _, number = text.rpartition("/")
+    switch = document.get_named_tables("power").get(name)
+    if switch is None or not re.fullmatch("[0-9]{1,20}", number):
+        raise table.make_error(key, short_repr(text), "NAME/NUMBER, an outlet of a table [power.NAME]")
+    driver = read_driver_name(switch)
+    numbers = list_outlet_numbers(driver, switch.values)
+    if int(number) not in numbers:
+        allowed = describe_numbering(driver) or f"{numbers.start} to {numbers.stop - 1}"
+        raise table.make_error(key, f"{text!r}: the driver {Path(driver).name} has no outlet {int(number)}", allowed)
+    return text
+
+
 def read_outlets(name: str, table: TomlTable, gateways: Sequence[str], default_gateway: Any = REQUIRED) -> OutletsSpec:
     """Reads one [power.NAME] table."""
     driver = read_driver_name(table)
@@ -138,10 +170,12 @@ def _load_custom_driver(path: str) -> ModuleType:
     except SystemExit as error:
         raise UsageError(f"{path}: SystemExit: a power driver is imported, not run") from error
     options, required_methods = getattr(module, "OPTIONS", None), ("switch", "query", "read")
+    outlets = getattr(module, "OUTLETS", ANY_OUTLET)
     is_valid_by_name = {
         "OPTIONS": isinstance(options, tuple | list) and all(isinstance(name, str) for name in options),
         "PROVES": isinstance(getattr(module, "PROVES", None), str),
         "DRIVER": all(callable(getattr(getattr(module, "DRIVER", None), name, None)) for name in required_methods),
+        "OUTLETS": isinstance(outlets, range) or callable(outlets),
     }
     missing = [f"{name}, {REQUIRED_NAMES[name]}" for name, is_valid in is_valid_by_name.items() if not is_valid]
     if missing:

@@ -11,6 +11,7 @@ from mpremote.transport import TransportError
 from ...contracts import Power
 from ...errors import RigError
 from ...on_gateway.serial_agent import GatewayPort
+from ..power_cycle import switch_on_afterwards
 from ..transport.cable import open_port
 from ..transport.cables import SerialHub
 from .prompt import BoardPrompt, pulse_reset_pin
@@ -49,8 +50,8 @@ def restart_board(board: str, port: str, baud_rate: int, switched_power: Power |
     except RigError as error:
         prompt_error = error
     if switched_power is not None:
-        switched_power.off([board])
-        switched_power.on([board])
+        with switch_on_afterwards([board], switched_power.on):
+            switched_power.off([board])
         return
     if not try_pin_reset(port, baud_rate):
         message = f"board {board} gives no prompt, and its cable cannot reset it; unplug it and plug it in again"

@@ -15,6 +15,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TypeVar
 
 from ...config.rig.boards import BoardSpec
@@ -22,6 +23,9 @@ from ...config.rig.ledger import WearLedger
 from ...contracts import CommandResult, Gateway, Outlets, PowerState
 from ...errors import GatewayToolError, RigError, UsageError, run_all_collecting_errors
 from ...hardware.gateway.debug_log import mask_secrets
+from ...hardware.gateway.patience import GatewayUnreachableError
+from ...hardware.power_cycle import switch_on_afterwards
+from ...util.curl import MAX_PAUSE_S
 from ..lab import wait_until
 from .jig import Jig
 from .switch_times import LateSwitchWindow, SwitchWindow, watch_ports
@@ -34,6 +38,7 @@ MAX_PORT_DELAY_NS = 500_000_000  # if a port goes later than this after its swit
 # was booting has measured a long round trip, and TCP then takes several times as long to give it up.
 COMPUTER_LOSS_TIMEOUT_S = 30.0
 MAX_OUTLET_S = 3.0  # how much longer a command may take for each outlet; the slowest known hub needs 1.4 s
+UNREADABLE_TIMEOUT_S, UNREADABLE_PAUSE_S = 3.0, 0.5  # a busy device is asked again for so long, with such pauses
 POLL_INTERVAL_S = 0.01
 STATE_NAMES = {True: "on", False: "off", None: "unknown"}
 Result = TypeVar("Result")
@@ -75,9 +80,10 @@ class PowerSwitch:
 
         A driver may have `advice`, which maps fragments of the tool's errors to a sentence that is appended to them.
         """
+        pause_s = MAX_PAUSE_S if "--retry-max-time" in argv else 0  # curl waits for a busy device
         try:
             with self.command_lock:
-                return self.gateway.run(argv, timeout_s=self.timeout_s + outlet_count * MAX_OUTLET_S)
+                return self.gateway.run(argv, timeout_s=self.timeout_s + pause_s + outlet_count * MAX_OUTLET_S)
         except GatewayToolError as error:
             advice: Mapping[str, str] = getattr(self.outlets, "advice", {})
             hint = next((sentence for fragment, sentence in advice.items() if fragment in str(error)), None)
@@ -85,23 +91,25 @@ class PowerSwitch:
                 raise
             raise GatewayToolError(f"{error}; {hint}", error.stdout) from error
 
-    def query(
-        self, commands: Sequence[Sequence[str]], parse: Callable[[list[str]], Result], *, retry: bool = True
-    ) -> Result:
-        """Runs the commands and parses their output. Retries once, since a busy supply may leave a query unanswered."""
-        outputs, failures = [], []
-        for argv in commands:
+    def query(self, commands: Sequence[Sequence[str]], parse: Callable[[list[str]], Result]) -> Result:
+        """Runs the commands and parses their output. A busy device may leave a query unanswered, so it is repeated."""
+        deadline_s = time.monotonic() + UNREADABLE_TIMEOUT_S
+        is_first_attempt = True
+        while True:
+            outputs, failures = [], []
+            for argv in commands:
+                try:
+                    outputs.append(self.run(argv).stdout)
+                except GatewayToolError as error:
+                    outputs.append(error.stdout)
+                    failures.append(error)
             try:
-                outputs.append(self.run(argv).stdout)
-            except GatewayToolError as error:
-                outputs.append(error.stdout)
-                failures.append(error)
-        try:
-            return parse(outputs)
-        except RigError as error:
-            if retry:
-                return self.query(commands, parse, retry=False)
-            raise (failures[0] if failures else error) from error
+                return parse(outputs)
+            except RigError as error:
+                if not is_first_attempt and time.monotonic() >= deadline_s:
+                    raise (failures[0] if failures else error) from error
+            time.sleep(0.0 if is_first_attempt else UNREADABLE_PAUSE_S)
+            is_first_attempt = False
 
     def read_outlets(self, outlet_numbers: Sequence[int]) -> Mapping[int, bool | None]:
         """The state of each of these outlets; None for those that cannot be read back."""
@@ -174,17 +182,28 @@ class BenchPower:
     def on(self, boards: Sequence[str]) -> None:
         """Switches boards on. If a board has powered itself down, its switch is still on and is switched off first."""
         started_ns = time.monotonic_ns()
-        self_stopped_boards = [
-            board
-            for board, on in self._read_switch_states(boards).items()
-            if on is not False and not self.is_enumerated(board) and not self.revive(board) and board in self._feeds
-        ]
+        self_stopped_boards = self._find_self_stopped_boards(boards)
         if self_stopped_boards:
             self._ledger.record_power_cuts(self_stopped_boards, may_refuse=False)
-            self._switch_and_verify(self_stopped_boards, False)
-        self.switch_on(boards)
+            with switch_on_afterwards(boards, self.switch_on):
+                self._switch_and_verify(self_stopped_boards, False)
+        else:
+            self.switch_on(boards)
         for board in set(boards) - set(self._feeds):
             self.switch_windows[board] = SwitchWindow(started_ns, time.monotonic_ns(), None)
+
+    def _find_self_stopped_boards(self, boards: Sequence[str]) -> list[str]:
+        try:
+            states = self._read_switch_states(boards)
+        except GatewayUnreachableError:
+            raise
+        except RigError:  # a switch that cannot be read may still obey
+            return []
+        return [
+            board
+            for board, on in states.items()
+            if on is not False and not self.is_enumerated(board) and not self.revive(board) and board in self._feeds
+        ]
 
     def switch_on(self, boards: Sequence[str]) -> None:
         """Sets these boards' switches to on, and never to off: a board without a port may well be running."""
@@ -192,12 +211,16 @@ class BenchPower:
         if not self._stagger_s:
             self._switch_and_verify(switched_boards, True)
         else:
-            for index, board in enumerate(switched_boards):
-                if index:
-                    time.sleep(self._stagger_s)
-                self._switch_and_verify([board], True)
+            run_all_collecting_errors(
+                partial(self._switch_on_after, self._stagger_s if index else 0.0, board)
+                for index, board in enumerate(switched_boards)
+            )
         for board in boards:
             self.power_on_counts[board] = self.power_on_counts.get(board, 0) + 1
+
+    def _switch_on_after(self, pause_s: float, board: str) -> None:
+        time.sleep(pause_s)
+        self._switch_and_verify([board], True)
 
     def switch_without_waiting(self, board: str, on: bool) -> bool:
         """Switches one board without waiting for its port. Returns whether the switch then reports that state."""
@@ -271,7 +294,7 @@ class BenchPower:
         advice = (
             f"it had {LATE_SWITCH_TIMEOUT_S:g} s. Check the outlet's number, and shorten any delay that is set for it"
         )
-        is_readable = 0 < len(command) < 200
+        is_readable = 0 < len(command) < 300
         return f"{advice}; on {switch.gateway.name}, this reads it: {command}" if is_readable else advice
 
     def _run_per_switch(self, boards: Sequence[str], work: Callable[[str, list[PowerFeed]], Result]) -> list[Result]:

@@ -6,11 +6,13 @@ Each behaves like the control that it wraps, whether the caller is a fault, heal
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
 from ....config.faults.planned import AMOUNT_PARAMETERS
 from ....contracts import LinkCount, Power, PowerState, Reading, Supply, Switches
+from ....errors import RigError
 from ....on_gateway.devices.events import MqttEventKind
 from ....on_gateway.links.rule import LinkRule
 from ....on_gateway.links.rules import HOST, MUTING_ACTIONS, WILDCARD
@@ -38,7 +40,8 @@ class ObservedPower:
         self.state(boards)
 
     def on(self, boards: Sequence[str]) -> None:
-        self.state(boards)
+        with suppress(RigError):  # a switch that cannot be read may still obey
+            self.state(boards)
         returning_boards = self._powered_off & set(boards)
         self._powered_off -= returning_boards
         for board in returning_boards:  # output that was under way at the cut must not become part of the next boot

@@ -2,9 +2,10 @@
 
 import json
 from base64 import b64decode, b64encode
-from urllib.request import urlopen
+from urllib.request import ProxyHandler, build_opener
 
 SERIALIZABLE = False  # True lets each server answer reads from its own copy, which may be stale
+OPENER = build_opener(ProxyHandler({}))  # asks the servers directly, whatever http_proxy says
 
 
 def put(address, key, value):
@@ -33,7 +34,7 @@ def is_leader(address):
 
 
 def call(address, path, request):
-    with urlopen(f"http://{address}:2379/v3/{path}", json.dumps(request).encode()) as response:
+    with OPENER.open(f"http://{address}:2379/v3/{path}", json.dumps(request).encode()) as response:
         return json.load(response)
 
 
