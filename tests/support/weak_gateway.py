@@ -16,6 +16,7 @@ from brownout.config.rig.boards import GatewaySpec
 from brownout.errors import RigError
 from brownout.hardware.gateway.connection import CONNECT_TIMEOUT_S, GatewayUnreachableError, SshGateway
 from brownout.hardware.gateway.lock_session import LockSession
+from brownout.hardware.gateway.login_shell import MARKER
 from brownout.hardware.gateway.serial_tunnel import RETRY_S
 from brownout.labs.bench.outages import GatewayPresence
 from brownout.labs.shared_lock import RENEWAL_INTERVAL_S
@@ -99,7 +100,7 @@ class Connection:
 
     def run(self, line, **_options):
         limit_s, program = re.search(r"timeout -k \d+ (\S+) (\S+)", line).groups()
-        outcome = SimpleNamespace(exited=-1, stdout="", stderr="")
+        outcome = SimpleNamespace(exited=-1, stdout=MARKER, stderr="")
 
         def run_process():
             with self.machine.keep_process(program):
@@ -127,10 +128,12 @@ class Session:
     def __init__(self, connection):
         self.transport, self._machine = connection, connection.machine
         self._has_started, self._has_ended = self._machine.clock.signal(), self._machine.clock.signal()
-        self._is_closed, self._request_count = False, 0
+        self._is_closed, self._request_count, self._greeting = False, 0, MARKER.encode()
 
     def exec_command(self, line):
-        self._machine.clock.start(partial(self._serve, "keeper" if "keeps the lock" in line else "agent"), "serves")
+        self._machine.clock.start(
+            partial(self._serve, "keeper" if "keeps the lock" in line.replace("' '", "") else "agent"), "serves"
+        )
 
     def _serve(self, name):
         with self._machine.keep_process(name):
@@ -140,6 +143,10 @@ class Session:
                 self._machine.clock.sleep(0.5)
         self._has_ended.set()
 
+    def _greet(self):
+        greeting, self._greeting = self._greeting, b""
+        return greeting
+
     def sendall(self, _data):
         self._request_count += 1
 
@@ -147,7 +154,7 @@ class Session:
         self._has_started.wait()
         if self._request_count and self.transport.is_connected:
             self._request_count -= 1
-            return b'{"granted": true}\n'
+            return self._greet() + b'{"granted": true}\n'
         self._has_ended.wait()
         return b""
 

@@ -24,6 +24,7 @@ from brownout.errors import RigError, UsageError
 from brownout.hardware.gateway.computers import wait_for_computer
 from brownout.hardware.gateway.connection import CONNECT_TIMEOUT_S, LocalGateway, SshGateway, open_gateway
 from brownout.hardware.gateway.login_errors import explain_login_error
+from brownout.hardware.gateway.login_shell import MARKER
 from brownout.history.gc_tuning import disable_gc
 from brownout.labs.desk.port_forwarding import PortForwarder
 from hypothesis import example, given, settings
@@ -282,7 +283,8 @@ class SlowServer(paramiko.ServerInterface):
     def check_channel_exec_request(self, channel: paramiko.Channel, _command: bytes) -> bool:
         if self.may_answer is not None:
             return not self.may_answer.wait()
-        threading.Timer(0.1, lambda: (channel.sendall(b"in\n"), channel.send_exit_status(0), channel.close())).start()
+        output = f"{MARKER}in\n".encode()
+        threading.Timer(0.1, lambda: (channel.sendall(output), channel.send_exit_status(0), channel.close())).start()
         return True
 
 

@@ -38,9 +38,11 @@ from ...errors import GatewayToolError, RigError, UsageError
 from ...util.clock import Clock, WallClock
 from .debug_log import log_command
 from .login_errors import LOGIN_TIMEOUT_S, explain_login_error
-from .login_keys import LoginKeys, is_login_timeout
+from .login_keys import LoginKeys, TooManyKeysError, is_login_timeout
+from .login_shell import MARKER, drop_greeting, wrap_for_login_shell
 from .patience import GatewayUnreachableError as GatewayUnreachableError
 from .patience import OverdueError, Patience, Places
+from .proxy_command import ProxySocket
 from .ssh_config import ADDRESS_FAMILIES, SshLogin, parse_destination, resolve_login
 from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError, UnknownHostError
 
@@ -57,6 +59,7 @@ MAX_JUMP_HOSTS = 8
 CONNECTION_ADVICE = "is its link up, is sshd running, or did it restart? Run brownout rig doctor to check"
 # The delays between refused logins. OpenSSH 9.8 and later adds a 5 s penalty for each, and blocks a client at 15 s.
 MIN_BACKOFF_S, MAX_BACKOFF_S = 1.0, 8.0
+MAX_GREETING_BYTES = 500  # of what a login shell prints, so much is kept for an error message
 TIMEOUT_EXIT_CODES = (124, 137)
 MAX_ARGUMENT_CHARACTERS = 60  # characters of each argument shown in an error; a driver's arguments may be whole scripts
 # Debian installs uhubctl, nft and hostapd_cli in folders that are not on an ordinary user's PATH.
@@ -137,7 +140,7 @@ def _start_command(channel: paramiko.Channel, line: str) -> None:
     timer.daemon = True  # or the process would wait for it after Ctrl-C
     timer.start()
     try:
-        channel.exec_command(line)
+        channel.exec_command(wrap_for_login_shell(line))
     finally:
         timer.cancel()
 
@@ -368,9 +371,6 @@ class CommandStream:
         """Makes `receive` and `send` raise TimeoutError after this long."""
         self._channel.settimeout(timeout_s)
 
-    def read_stderr(self) -> str:
-        return self._channel.recv_stderr(4096).decode(errors="replace") if self._channel.recv_stderr_ready() else ""
-
     def send(self, data: bytes) -> None:
         """Sends all the data. Raises OSError if the session has ended."""
         try:
@@ -381,6 +381,32 @@ class CommandStream:
     def close(self) -> None:
         with contextlib.suppress(EOFError, OSError):  # the connection has broken
             self._channel.close()
+
+
+class SshStream(CommandStream):
+    """The stream of a command on another machine, without the greeting of the login shell."""
+
+    def __init__(self, channel: Any) -> None:
+        super().__init__(channel)
+        self._has_begun = False
+        self._unread = b""  # until the marker has come, the end of the greeting
+
+    def receive(self, most: int = 65536) -> bytes:
+        while not self._has_begun:
+            if not (data := super().receive()):
+                return b""
+            greeting, marker, rest = (self._unread + data).partition(MARKER.encode())
+            self._has_begun = bool(marker)
+            self._unread = rest if marker else greeting[-MAX_GREETING_BYTES:]
+        data, self._unread = self._unread[:most], self._unread[most:]
+        return data or super().receive(most)
+
+    def read_stderr(self) -> str:
+        """What the command has written there so far; or, if it has not begun, what the login shell has said."""
+        output = b"" if self._has_begun else self._unread
+        while self._channel.recv_stderr_ready():
+            output += self._channel.recv_stderr(65536)
+        return drop_greeting(output.decode(errors="replace"))
 
 
 class SshGateway(_CommandRunner):
@@ -408,6 +434,7 @@ class SshGateway(_CommandRunner):
         self._refusal_reason = ""  # why the last login was refused
         self._backoff_s = MIN_BACKOFF_S
         self._retry_at_s = 0.0  # when to try to connect next
+        self._proxy: ProxySocket | None = None  # of the latest login
         self._unfinished_login: tuple[_SingleOpenConnection, int] | None = None  # with the start of its handshake
 
     def run(self, argv: Sequence[str], *, timeout_s: float = 10.0, check: bool = True) -> CommandResult:
@@ -510,6 +537,13 @@ class SshGateway(_CommandRunner):
                 f"gateway {self.name}: lost {self._address} in the middle of a command; {CONNECTION_ADVICE}",
                 definite=False,
             )
+        if MARKER not in outcome.stdout:
+            output = " ".join((outcome.stdout + outcome.stderr).split())[-MAX_GREETING_BYTES:] or "no output"
+            raise RigError(
+                f"gateway {self.name}: the login shell of {self.login.user} did not run our command ({output}); "
+                "check that shell's start-up files, and any `ForceCommand` of sshd or `command=` of the key"
+            )
+        outcome.stdout, outcome.stderr = drop_greeting(outcome.stdout), drop_greeting(outcome.stderr)
         return outcome
 
     def _run_when_session_is_free(self, connection: _SingleOpenConnection, line: str, host_timeout_s: float) -> Any:
@@ -563,7 +597,13 @@ class SshGateway(_CommandRunner):
         try:
             return self.patience.attempt("a login", log_in, limit_s, is_at_work)
         except OverdueError as error:
-            raise GatewayUnreachableError(explain_login_error(self.spec, self.login, error)) from error
+            raise GatewayUnreachableError(self._explain_login_error(error)) from error
+
+    def _explain_login_error(
+        self, error: Exception, keys: LoginKeys | None = None, host_policy: KnownHostPolicy | None = None
+    ) -> str:
+        proxy_output = self._proxy.quote_last_lines() if self._proxy is not None else ""
+        return explain_login_error(self.spec, self.login, error, keys, host_policy, proxy_output)
 
     @property
     def _connect_timeout_s(self) -> float:
@@ -642,18 +682,19 @@ class SshGateway(_CommandRunner):
             connection.connect_kwargs["sock"] = self._jump_host.open_tcp_channel(login.host, login.port)
         try:
             if login.proxy_command:
-                command = [os.environ.get("SHELL") or "sh", "-c", login.proxy_command]  # as ssh runs it
-                connection.connect_kwargs["sock"] = paramiko.ProxyCommand(shlex.join(command))
+                connection.connect_kwargs["sock"] = self._proxy = ProxySocket(login.proxy_command)
             elif not login.is_indirect:
                 connection.connect_kwargs["sock"] = _open_socket(login, timeout_s)
             self._shake_hands(connection)
         except Exception as error:
             # Fabric closes only connections that logged in. With ten failed ones left open, sshd refuses new ones.
             connection.client.close()
+            if isinstance(error, TooManyKeysError) and keys.skip_to_files():
+                return self._log_in(keys, host_policy)
             error_class = LoginRefusedError if isinstance(error, paramiko.AuthenticationException) else RigError
             is_refusal = isinstance(error, _REFUSAL_ERRORS) and not is_login_timeout(error)
             absence_class = UnknownNameError if isinstance(error, socket.gaierror) else GatewayUnreachableError
-            message = explain_login_error(self.spec, login, error, keys, host_policy)
+            message = self._explain_login_error(error, keys, host_policy)
             raise (error_class if is_refusal else absence_class)(message) from error
         return connection
 
@@ -665,9 +706,9 @@ class SshGateway(_CommandRunner):
         finally:
             self._unfinished_login = None
 
-    def open_stream(self, argv: Sequence[str]) -> CommandStream:
+    def open_stream(self, argv: Sequence[str]) -> SshStream:
         """Starts a long-running interactive command, in a separate session on the same connection."""
-        line = interactive_shell_line(argv)
+        line = f"exec {interactive_shell_line(argv)}"
         connection = self._prepare_start()
         self.guard()
         log_command(self.name, argv, "starts a stream")
@@ -680,7 +721,7 @@ class SshGateway(_CommandRunner):
                 self._discard_connection(connection)
             message = f"gateway {self.name}: {argv[0]}: no session ({error}); is its link up?"
             raise GatewayUnreachableError(message) from error
-        return CommandStream(channel)
+        return SshStream(channel)
 
     def open_tcp_channel(self, host: str, port: int) -> Any:
         """Connects from this gateway to a TCP port. The result can be used like a socket."""

@@ -10,20 +10,20 @@ from functools import partial
 from typing import Any
 
 from ...errors import RigError
-from .connection import PATH_ASSIGNMENT, CommandStream, GatewayUnreachableError, SshGateway
+from .connection import PATH_ASSIGNMENT, GatewayUnreachableError, SshGateway, SshStream
 from .patience import OverdueError, Places
 from .setup import ON_GATEWAY_FOLDER
 
 ANSWER_TIMEOUT_S = 10.0
 
 
-def _ask_keeper(stream: CommandStream, request: dict[str, Any]) -> dict[str, Any]:
+def _ask_keeper(stream: SshStream, request: dict[str, Any]) -> dict[str, Any]:
     """Raises OSError or ValueError if the session ends first."""
     stream.send(json.dumps(request).encode() + b"\n")
     line = b""
     while not line.endswith(b"}\n") and (data := stream.receive()):
         line += data
-    answer: dict[str, Any] = json.loads(line.rstrip().rpartition(b"\n")[2])  # a shell may greet first
+    answer: dict[str, Any] = json.loads(line)
     return answer
 
 
@@ -32,7 +32,7 @@ class LockSession:
 
     def __init__(self, gateway: SshGateway, path: str) -> None:
         self._gateway, self._path = gateway, path
-        self._stream: CommandStream | None = None
+        self._stream: SshStream | None = None
         self._place = Places(gateway.clock)
 
     def request(self, verb: str, **fields: Any) -> dict[str, Any]:

@@ -11,7 +11,8 @@ import paramiko
 from paramiko.ssh_exception import IncompatiblePeer
 
 from ...config.rig.boards import GatewaySpec
-from .login_keys import LoginKeys, SecondFactorError, describe_pkcs11_remedy, is_login_timeout
+from .login_keys import LoginKeys, SecondFactorError, TooManyKeysError, describe_pkcs11_remedy, is_login_timeout
+from .patience import OverdueError
 from .ssh_config import SshLogin
 from .ssh_keys import HostKeyMismatchError, KnownHostPolicy, RevokedHostKeyError, UnknownHostError, known_hosts_name
 
@@ -34,7 +35,9 @@ def explain_login_error(
     error: Exception,
     keys: LoginKeys | None = None,
     policy: KnownHostPolicy | None = None,
+    proxy_output: str = "",
 ) -> str:
+    """proxy_output: the last lines that the login's ProxyCommand has written to standard error."""
     if isinstance(error, UnknownHostError | RevokedHostKeyError | HostKeyMismatchError) and policy is not None:
         reason = _explain_host_key(login, error, policy)
     elif isinstance(error, IncompatiblePeer):
@@ -42,7 +45,7 @@ def explain_login_error(
     elif isinstance(error, paramiko.AuthenticationException):
         reason = _explain_refusal(spec, login, error, keys)
     else:
-        reason = _explain_absence(spec, login, error)
+        reason = _explain_absence(spec, login, error, proxy_output)
     return f"gateway {spec.name}: {login.user}@{login.host}:{login.port}: {reason}"
 
 
@@ -104,19 +107,35 @@ def _explain_refusal(spec: GatewaySpec, login: SshLogin, error: Exception, keys:
             f"its sshd takes only {methods}, and Brownout logs in by key alone; "
             + f"{only_key} and `PubkeyAuthentication yes`"
         )
+    offered = ", ".join(keys.offered if keys else ())
+    if keys and keys.unsigned:
+        return (
+            f"it would take the key {', '.join(keys.unsigned)}, but ssh-agent refuses to sign with that. Confirm its "
+            "use, or plug in its security key. Brownout cannot use a key that is bound to hosts (`ssh-add -h`)"
+        )
+    if isinstance(error, TooManyKeysError):
+        return (
+            f"its sshd hung up after it had refused the key {offered} (too many authentication failures), before all "
+            "keys were offered; name the right one as `key` in the rig file, with `agent = true` if it is in ssh-agent"
+        )
     notes = [str(problem).removeprefix(f"gateway {spec.name}: ") for problem in (keys.problems if keys else ())]
     if provider := login.option("pkcs11provider"):
         notes.append(describe_pkcs11_remedy(provider))
     lacking = ["passwords", *(option for option in OTHER_LOGINS if login.option(option.lower()))]
     return (
-        f"the key {keys} was refused; is its public key in authorized_keys there? "
+        f"the key {offered} was refused; is its public key in authorized_keys there? "
         + "".join(f"Also, {note}. " for note in notes)
         + f"Brownout does not use {' or '.join(lacking)}; "
         + f"this installs a key: ssh-copy-id {_ssh_arguments(spec, login)}"
     )
 
 
-def _explain_absence(spec: GatewaySpec, login: SshLogin, error: Exception) -> str:
+def _explain_absence(spec: GatewaySpec, login: SshLogin, error: Exception, proxy_output: str) -> str:
+    if login.proxy_command:
+        words = f"says: {proxy_output}" if proxy_output else "says nothing"
+        if isinstance(error, OverdueError):
+            return f"no connection: {error} (if its ProxyCommand is slow, raise ConnectTimeout); that command {words}"
+        return f"no connection through its ProxyCommand, which {words} ({str(error) or type(error).__name__})"
     note = ""
     if interface := login.option("bindinterface"):
         note = f" Brownout lacks BindInterface; give the address of {interface} as BindAddress"
@@ -124,6 +143,4 @@ def _explain_absence(spec: GatewaySpec, login: SshLogin, error: Exception) -> st
         return f"no connection ({error}); is the gateway on, and sshd running at that port?{note}"
     if isinstance(error, socket.gaierror):
         return f"no such host name ({error.strerror}); is it spelled right, and the machine on?"
-    if login.proxy_command:
-        note = " (if its ProxyCommand is slow, raise ConnectTimeout)"
     return f"no connection: {str(error) or type(error).__name__}{note}; try: ssh {_ssh_arguments(spec, login)}"

@@ -9,6 +9,7 @@ import io
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from paramiko.pkey import PublicBlob
 
 from ...config.rig.boards import GatewaySpec
 from ...errors import RigError
+from .agent_login import SignatureRefusedError, offer_agent_key
 from .ssh_config import SshLogin
 
 CERTIFICATE_SUFFIX = "-cert-v01@openssh.com"  # of the name of a key's type
@@ -35,6 +37,10 @@ KEY_CLASSES = (
 
 class SecondFactorError(paramiko.AuthenticationException):
     """The host has accepted a key, and wants more. The message names the methods that it offers."""
+
+
+class TooManyKeysError(paramiko.AuthenticationException):
+    """The host has hung up before all keys were offered, as sshd does at its `MaxAuthTries`."""
 
 
 class _PassphraseError(RigError):
@@ -59,6 +65,10 @@ class LoginKeys:
         self._spec, self._login = spec, login
         self._agent: AgentSSH | None = None
         self._keys: dict[str, Any] = {}  # description -> key
+        self._file_keys: list[str] = []  # the descriptions of those that the configuration names
+        self._has_skipped_to_files = False
+        self.offered: list[str] = []  # the keys that the host has been asked about
+        self.unsigned: list[str] = []  # those of them that it would take, and that the agent has not signed with
         self.problems: list[RigError] = []  # why other keys that ssh might use are left out
         if spec.key and not Path(spec.key).is_file():
             raise RigError(f"gateway {spec.name}: its private key file does not exist: {spec.key}")
@@ -67,17 +77,23 @@ class LoginKeys:
         else:
             self._add_default_keys()
 
-    def __str__(self) -> str:
-        return ", ".join(self._keys)
-
     def authenticate(self, transport: Any) -> None:
         failure: paramiko.AuthenticationException | None = None
-        for key in self._keys.values():
+        for description in self._list_unoffered_keys():
+            key = self._keys[description]
+            offer = (
+                partial(offer_agent_key, transport) if isinstance(key, paramiko.AgentKey) else transport.auth_publickey
+            )
+            self.offered.append(description)
             try:
-                further_methods = transport.auth_publickey(self._login.user, key)
+                further_methods = offer(self._login.user, key)
             except paramiko.AuthenticationException as error:
-                if is_login_timeout(error) or not transport.is_active():
+                if is_login_timeout(error):
                     raise
+                if not transport.is_active():
+                    raise TooManyKeysError() if self._list_unoffered_keys() else error from None
+                if isinstance(error, SignatureRefusedError):
+                    self.unsigned.append(description)
                 failure = failure if isinstance(failure, SecondFactorError) else error
                 continue
             if not further_methods:
@@ -85,6 +101,18 @@ class LoginKeys:
             failure = SecondFactorError(", ".join(further_methods))
         assert failure is not None
         raise failure
+
+    def _list_unoffered_keys(self) -> list[str]:
+        return [description for description in self._keys if description not in self.offered]
+
+    def skip_to_files(self) -> bool:
+        """Once, if the agent's keys have used up the host's patience: whether files remain for a second connection."""
+        files = [description for description in self._list_unoffered_keys() if description in self._file_keys]
+        if self._has_skipped_to_files or not files or set(self.offered) <= set(self._file_keys):
+            return False
+        self._has_skipped_to_files = True
+        self._keys = {description: self._keys[description] for description in files} | self._keys
+        return True
 
     def close(self) -> None:
         """Ends the connection to the agent, which is needed only to log in."""
@@ -103,6 +131,7 @@ class LoginKeys:
                 except RigError as agent_error:
                     needs_agent = isinstance(error, _PassphraseError) or path.endswith(".pub")
                     self.problems.append(agent_error if needs_agent else error)
+        self._file_keys = list(self._keys)
         if self._login.tries_all_agent_keys:
             offered = [_offered_bytes(key) for key in self._keys.values()]
             for key in self._agent_keys():
@@ -110,6 +139,16 @@ class LoginKeys:
                     self._add_key(f"{key.comment or key.fingerprint} of ssh-agent", key, is_file=False)
         if not self._keys:
             raise self.problems[0] if self.problems else RigError(self._describe_lack_of_keys())
+        self._keys = dict(sorted(self._keys.items(), key=lambda entry: self._rank_key(*entry)))
+
+    def _rank_key(self, description: str, key: Any) -> tuple[int, int]:
+        """ssh's order: `CertificateFile`, the files whose keys the agent holds, its other keys, the other files."""
+        if description in self._login.certificates:
+            return 0, 0
+        in_agent = [agent_key.blob for agent_key in self._agent_keys()]
+        if _offered_bytes(key) not in in_agent:
+            return 3, 0
+        return 1 if description in self._file_keys else 2, in_agent.index(_offered_bytes(key))
 
     def _describe_lack_of_keys(self) -> str:
         login, prefix = self._login, f"gateway {self._spec.name}"
@@ -128,9 +167,9 @@ class LoginKeys:
     def _add_key(self, description: str, key: Any, *, is_file: bool = True) -> None:
         """Adds a key, and each certificate for it: beside its file, named by CertificateFile, or in the agent."""
         if key.get_name().endswith(CERTIFICATE_SUFFIX):
-            self._keys[f"{description} (certificate)"] = _AgentCertificate(key.agent, key.blob)
+            self._keys[self._make_unique(f"{description} (certificate)")] = _AgentCertificate(key.agent, key.blob)
             return
-        self._keys[description if description not in self._keys else f"{description} {key.fingerprint}"] = key
+        self._keys[self._make_unique(description)] = key
         beside = [f"{description.removesuffix('.pub')}-cert.pub"] if is_file else []
         for path, certificate in _read_certificates([*self._login.certificates, *beside]):
             if _certified_key_bytes(certificate) == key.asbytes():
@@ -138,6 +177,9 @@ class LoginKeys:
                 certified_key = paramiko.AgentKey(key.agent, key.blob) if is_in_agent else copy.copy(key)
                 certified_key.public_blob = certificate
                 self._keys[path] = certified_key
+
+    def _make_unique(self, description: str) -> str:
+        return f"{description} (key {len(self._keys) + 1})" if description in self._keys else description
 
     def _load_file(self, path: str) -> Any:
         prefix = f"gateway {self._spec.name}: the private key {path}"
