@@ -96,6 +96,12 @@ class BoardBusyError(InterruptIgnoredError):
     """MicroPython is running, but gave no prompt in time. Nothing is wrong with the board's image."""
 
 
+def _is_stuck(output: BoardOutput, listened_s: float) -> bool:
+    """Whether a board that was restarted has named a trouble that further waiting will not end."""
+    has_kept_failing = output.has_lasting_trouble and not output.may_recover and listened_s > BOOT_DURATION_S
+    return has_kept_failing or output.trouble is Trouble.DAMAGED_FILES
+
+
 def interrupt_during_boot(
     path: str, baud_rate: int, restart: Callable[[], None], timeout_s: float = BOOT_DURATION_S
 ) -> None:
@@ -114,14 +120,17 @@ def interrupt_during_boot(
                 cable.write_timeout = BOOT_DURATION_S
                 with contextlib.suppress(OSError):
                     pulse_reset_pin(cable)
-                output = b""
+                output, start_s = b"", time.monotonic()
                 while not finished.wait(BURST_INTERVAL_S):
                     cable.write(b"\x03")
                     data = cable.read(READ_BYTES)
                     output = output[-RECENT_OUTPUT_BYTES:] + data
-                    has_damaged_files = b"\n" in data and read_board_output(output).trouble is Trouble.DAMAGED_FILES
-                    if PROMPT in output or has_damaged_files:
+                    listened_s = time.monotonic() - start_s
+                    if PROMPT in output or (b"\n" in data and _is_stuck(read_board_output(output), listened_s)):
                         finished.set()
+                    elif not data and listened_s > BOOT_DURATION_S:
+                        # A board that has not restarted may be at its raw prompt, which does not answer Ctrl-C.
+                        cable.write(EXIT_RAW_REPL)
             finished.wait(BURST_INTERVAL_S)
 
     thread = threading.Thread(target=send_interrupts)
@@ -399,10 +408,10 @@ class BoardPrompt(SerialTransport):
         """
         self.serial.heard.clear()
         self.serial.write(CTRL_D)
-        deadline_s = time.monotonic() + RESET_TIMEOUT_S
+        start_s = time.monotonic()
         while not self._skip_output_until((RAW_BANNER,), BANNER_TIMEOUT_S):
-            output = self.read_output()
-            if output.trouble is Trouble.DAMAGED_FILES or time.monotonic() > deadline_s:
+            output, listened_s = self.read_output(), time.monotonic() - start_s
+            if _is_stuck(output, listened_s) or listened_s > RESET_TIMEOUT_S:
                 problem = f"board {self.board} at {self.device_name} gives no prompt after a soft reset"
                 raise UnresponsiveError(problem, output)
         self.serial.heard.clear()

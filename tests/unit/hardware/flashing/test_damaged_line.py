@@ -15,8 +15,9 @@ import pytest
 from brownout.config.rig.boards import load_board_model
 from brownout.hardware.flashing.build import Firmware, FirmwareFile
 from brownout.hardware.flashing.flash import flash_boards
+from brownout.hardware.flashing.prompt import interrupt_during_boot
 from brownout.hardware.flashing.session import FlashTarget
-from fake_devices import CORRUPTED, FakeMicroPython
+from fake_devices import CORRUPTED, FakeMicroPython, fake_serial_device
 from simulated_ports import BAD_STARTS, SimulatedDevice
 
 OWNERS_PROGRAM = b"print('mine')\n"
@@ -173,6 +174,33 @@ def test_board_that_names_its_trouble_is_reported_within_15_s(tmp_path, monkeypa
 def test_corrupt_file_system_is_reported_although_the_board_gives_a_prompt(tmp_path, monkeypatch):
     result, duration_s = flash(tmp_path, monkeypatch, FakeMicroPython(is_corrupted=True), "esp32")
     assert "says that its file system is corrupted" in result.error and duration_s < 5
+
+
+@pytest.mark.parametrize("output", BAD_STARTS.values())
+def test_trouble_after_our_soft_reset_is_reported_within_15_s(tmp_path, monkeypatch, output):
+    board = FakeMicroPython()
+
+    def answer_until_soft_reset(data, since_s):
+        answer = board(data, since_s)
+        device._loop = output * (b"soft reboot" in answer)
+        return b"MPY: soft reboot\r\n" if device._loop else answer
+
+    device = SimulatedDevice(tmp_path, monkeypatch, answer_until_soft_reset)
+    (result,) = flash_boards([FlashTarget("b1", device.path, load_board_model("esp32-c3"), FIRMWARE, CONFIG)])
+    assert ", and printed:" in result.error and device.clock.now_s < 15
+
+
+@pytest.mark.rest
+@pytest.mark.system
+@pytest.mark.timeout(120)
+@pytest.mark.parametrize("output", [None, BAD_STARTS["crash loop"]], ids=["raw prompt", "crash loop"])
+def test_wait_for_a_boot_ends_if_none_will_come(monkeypatch, output):
+    monkeypatch.setattr("brownout.hardware.flashing.prompt.BOOT_DURATION_S", 0.3)
+    board = FakeMicroPython()
+    board.is_raw = True
+    with fake_serial_device(lambda data, since_s: output or board(data, since_s)) as port:
+        interrupt_during_boot(port, 115200, lambda: None, timeout_s=3600)
+    assert board.is_raw == bool(output)
 
 
 @pytest.mark.parametrize("can_be_ended", [True, False])
