@@ -198,7 +198,7 @@ class Manifest:
     # `from_ns` and `until_ns` of each break, which ended with a restart of the boards.
     resumes: Annotated[Sequence[Entries], GATHER] = ()
     may_not_survive_restart: bool = False  # a resume has restarted a user's code, which its campaign never does
-    untested_edit: str = ""  # a sentence on the code that was edited before a resume, which keeps the old one
+    untested_edit: str = ""  # in stored runs only: a sentence on code that was edited before a resume
     lab_failure: Entries | None = None  # `from_ns` and `what` of a failure that changed what boards had stored
     host_lag: Annotated[Entries, GATHER] = field(default_factory=dict)  # when the host read events late
     processor: Annotated[Entries | None, GATHER] = None  # when virtual boards had to wait for a processor

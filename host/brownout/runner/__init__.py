@@ -164,12 +164,8 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
 def _resume_run(request: RunRequest, path: Path, conduct: _Conduct) -> RunResult:
     """Raises CannotResumeError, and then leaves the folder as it was."""
     planned, folder = resuming.plan_again(request, path), RunFolder(path)
-    if untested_edit := resuming.describe_untested_edit(planned, path):
-        request.progress(f"warning: {untested_edit}", 1, 1)
     with _open_record(planned, folder) as record, ExitStack() as stack:
         if record.is_over:  # Its host has died while it was judged.
-            if untested_edit:
-                folder.write_manifest(read_manifest(path) | {"untested_edit": untested_edit})
             return judge_and_report(planned, path, None, is_finished=read_manifest(path)["finished"])
 
         # Prepare.
@@ -179,9 +175,7 @@ def _resume_run(request: RunRequest, path: Path, conduct: _Conduct) -> RunResult
         judging = conduct.create_judging(planned, record)
         session = _create_session(planned, record, conduct.course, judging)
         session.resume(resumption)
-        session.manifest.pop("untested_edit", None)  # It may have been undone since an earlier resume.
-        if untested_edit:
-            session.manifest["untested_edit"] = untested_edit
+        session.manifest.pop("untested_edit", None)  # A stored run may note an edit that has been undone since.
         if planned.subject.may_not_survive_restart(planned.plan):
             session.manifest["may_not_survive_restart"] = True
 

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+from ..config.campaign.file import Campaign, CampaignPart
 from ..config.campaign.settings import load_campaign_without_settings
 from ..config.campaign.toml_format import format_campaign
 from ..execution.recording.rerun_command import CAMPAIGN_COPY
 from ..history.documents import read_manifest, read_plan
 from ..history.folder import PLAN
+from ..protocols.check_module import INSTALLED_FOLDERS
 from ..util import resources
 from ..util.durations import format_duration
 from .last_run import IDENTITY_KEY
@@ -34,6 +37,8 @@ def describe_identity(planned: PlannedRun) -> dict[str, Any]:
         "plan": _digest_plan(planned),
         "choices": _describe_choices(planned.request),
         "firmware": _digest_firmware(planned.request.firmware),
+        "checkout": _digest_checkout() if planned.request.firmware is None else {},
+        "own_files": _digest_own_files(planned.request.campaign),
     }
 
 
@@ -50,8 +55,32 @@ def _digest_firmware(firmware: Path | None) -> dict[str, str]:
     return {str(path): _digest(path.read_text(encoding="utf-8", errors="replace")) for path in paths}
 
 
+def _digest_checkout() -> dict[str, str]:
+    """Of our own firmware, where it can be edited in place. In an installed package, only an upgrade changes it."""
+    package = resources.firmware_package_directory()
+    if str(package).startswith(INSTALLED_FOLDERS):
+        return {}
+    return {name: _digest_file(path) for name, path in resources.firmware_files(package).items()}
+
+
+def _digest_own_files(campaign: Campaign) -> dict[str, str]:
+    """Of a server's script and client, for example. The names leave out the campaign's folder, which may be moved."""
+    paths = [path.resolve() for path in CampaignPart.of(campaign.subject).list_own_files() if os.path.isfile(path)]  # noqa: PTH113
+    folder = os.path.commonpath([path.parent for path in paths]) if paths else ""
+    return {str(path.relative_to(folder)): _digest_file(path) for path in paths}
+
+
+def _digest_file(path: Path) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()[:16]
+
+
+def _list_changed_names(first_digests: dict[str, str], digests: dict[str, str]) -> set[str]:
+    return {name for name, _digest in digests.items() ^ first_digests.items()}
+
+
 def list_edited_code(request: RunRequest, folder: Path) -> list[str]:
-    """The user's files of firmware, protocols and checks that differ from those with which this run began."""
+    """The user's files of firmware, protocols, servers and checks that differ from those with which this run began."""
     manifest, stored_sources = read_manifest(folder), read_plan(folder).get("sources", {})
     edited = {name for name, text in request.campaign.sources.items() if stored_sources.get(name, text) != text}
 
@@ -62,7 +91,13 @@ def list_edited_code(request: RunRequest, folder: Path) -> list[str]:
         begun_s = (folder / PLAN).stat().st_mtime
         edited |= {str(path) for path in _list_firmware_files(firmware) if path.stat().st_mtime > begun_s}
     elif first_digests and (digests := _digest_firmware(firmware)):
-        edited |= {name for name, _digest in digests.items() ^ first_digests.items()}
+        edited |= _list_changed_names(first_digests, digests)
+
+    identity = manifest[IDENTITY_KEY]
+    if "own_files" in identity:
+        edited |= _list_changed_names(identity["own_files"], _digest_own_files(request.campaign))
+    if identity.get("checkout") and (digests := _digest_checkout()):
+        edited |= _list_changed_names(identity["checkout"], digests)
     return sorted(edited)
 
 

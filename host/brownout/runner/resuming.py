@@ -25,7 +25,7 @@ from ..history.folder import MANIFEST, PLAN
 from ..history.in_progress import is_run_closed, is_run_in_progress
 from ..history.integrity import OPERATIONS
 from ..subject_table import FOLDER_BY_TABLE
-from ..util.plurals import format_count
+from ..util.plurals import format_count, inflect
 from .identity import list_changed_choices, list_edited_code, list_plan_changes
 from .last_run import AFRESH_ADVICE, IDENTITY_KEY, is_meant_to_be_resumed
 from .planning import PlannedRun, RunRequest, fit_and_plan
@@ -33,6 +33,10 @@ from .planning import PlannedRun, RunRequest, fit_and_plan
 
 class OtherCommandError(RunSupersededError):
     """The command asks for another run than the folder holds. The run's own command would still continue it."""
+
+
+class EditedCodeError(RunSupersededError):
+    """The command asks for other code than the run has tested so far."""
 
 
 @contextmanager
@@ -62,6 +66,12 @@ def is_given_up(folder: Path, error: CannotResumeError) -> bool:
 
 
 def explain_refusal(folder: Path, error: CannotResumeError) -> CannotResumeError:
+    if isinstance(error, EditedCodeError):
+        return CannotResumeError(
+            f"{folder} is unfinished, but {error}, and a resumed run would test the old code\n"
+            f"to test the new code in a new run: {AFRESH_ADVICE}\n"
+            "to go on with the old code: undo the edit, and give this command again"
+        )
     if isinstance(error, OtherCommandError):
         return CannotResumeError(f"{folder} is unfinished, but {error}\n{describe_ways_on(folder)}")
     return CannotResumeError(
@@ -88,9 +98,11 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
     rig = replace(request.rig, measured=measured, use=BoardUse(identity["use"], is_continued=True))
     planned = fit_and_plan(request, rig)
 
-    if changed_parts := list_plan_changes(planned, folder):
-        if clauses := list_changed_choices(request, folder):
-            raise OtherCommandError(f"{', and '.join(clauses)} (the plans differ in {', '.join(changed_parts)})")
+    changed_parts = list_plan_changes(planned, folder)
+    if changed_parts and (clauses := list_changed_choices(request, folder)):
+        raise OtherCommandError(f"{', and '.join(clauses)} (the plans differ in {', '.join(changed_parts)})")
+    _require_unedited_code(request, folder)
+    if changed_parts:
         note = f"the run goes on by its stored plan, from which today's differs in {', '.join(changed_parts)}"
         request.progress(note, 1, 1)
     _require_known_code(planned.plan, folder)
@@ -102,15 +114,11 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
     return replace(planned, plan=stored_plan)
 
 
-def describe_untested_edit(planned: PlannedRun, folder: Path) -> str:
-    """A resume flashes nothing. Says so if the boards' code was edited meanwhile; otherwise empty."""
-    if not (paths := list_edited_code(planned.request, folder)):
-        return ""
-    files = paths[0] + (f" and {format_count(len(paths) - 1, 'more file')}" if len(paths) > 1 else "")
-    return (
-        f"the edit of {files} is not under test, since a resumed run keeps the code that it began with."
-        f" To test it, {AFRESH_ADVICE}"
-    )
+def _require_unedited_code(request: RunRequest, folder: Path) -> None:
+    """A resume flashes nothing, so its verdict would be about code that the user no longer has."""
+    if paths := list_edited_code(request, folder):
+        files = paths[0] + (f" and {format_count(len(paths) - 1, 'more file')}" if len(paths) > 1 else "")
+        raise EditedCodeError(f"{files} {inflect(len(paths), 'has', 'have')} changed since it began")
 
 
 def _require_known_code(todays_plan: Plan, folder: Path) -> None:

@@ -5,11 +5,12 @@ import shutil
 import socket
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import brownout_node
 import known_stalls
 import pytest
-from brownout.config.campaign.file import load_campaign
+from brownout.config.campaign.file import CampaignPart, load_campaign
 from brownout.config.campaign.fit import with_duration
 from brownout.config.campaign.settings import load_campaign_with_settings
 from brownout.config.rig.file import load_rig
@@ -25,6 +26,7 @@ from brownout.history.manifest_rules import RunPhase
 from brownout.labs.shared_lock import hold_rig
 from brownout.runner.identity import _digest_firmware
 from brownout.runner.last_run import IDENTITY_KEY, LastRun, find_last_run
+from brownout.util import resources
 from night_bench import read_files
 from simulated_breaks import FULL, POWER_CUT, drive_bench
 
@@ -99,11 +101,19 @@ def test_unsynced_run_is_not_resumed_after_a_reboot(tmp_path):
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("edited", ["firmware", "protocol", None])
-def test_resume_says_that_an_edit_is_not_under_test(tmp_path, edited):
+@pytest.mark.parametrize("edited", ["firmware", "protocol", "check", "checkout", "own file"])
+def test_edited_code_is_not_resumed(tmp_path, monkeypatch, edited):
     firmware = shutil.copytree(Path(brownout_node.__file__).parents[1], tmp_path / "mine")
     protocol = Path(shutil.copy(known_stalls.PROTOCOL_FILE, tmp_path))
-    edited_file = {"firmware": firmware / "brownout_node" / "core" / "register.py", "protocol": protocol}.get(edited)
+    check, script = tmp_path / "check_night.py", tmp_path / "start.sh"
+    check.write_text("from brownout import Findings\ndef check(run):\n    return Findings('night').check('seen')\n")
+    script.write_text("exec server\n")
+    register = firmware / "brownout_node" / "core" / "register.py"
+    edited_file = {"protocol": protocol, "check": check, "own file": script}.get(edited, register)
+    monkeypatch.setattr(CampaignPart, "list_own_files", lambda _part: [script])
+    if edited == "checkout":
+        files = {"firmware_package_directory": lambda: firmware / "brownout_node"}
+        monkeypatch.setattr("brownout.runner.identity.resources", SimpleNamespace(**vars(resources) | files))
 
     def scenario(bench):
         folder, _error = break_early(bench, resume=True)
@@ -111,17 +121,16 @@ def test_resume_says_that_an_edit_is_not_under_test(tmp_path, edited):
         def record_firmware(manifest):  # The simulator itself runs only the firmware that it has imported.
             manifest["firmware"], manifest[IDENTITY_KEY]["firmware"] = str(firmware), _digest_firmware(firmware)
 
-        edit_json(folder / MANIFEST, record_firmware)
-        if edited_file:
-            edited_file.write_text(edited_file.read_text() + "# edited\n")
-        result = bench.run(resume=True)
-        assert result.folder == folder
-        for notes in (bench.notes, result.document.get("notes", ())):
-            warnings = [note for note in notes if "not under test" in note]
-            assert len(warnings) == bool(edited)
-            assert all(edited_file.name in warning and "--afresh" in warning for warning in warnings)
+        if edited == "firmware":
+            edit_json(folder / MANIFEST, record_firmware)
+        first_text = edited_file.read_text()
+        edited_file.write_text(first_text + "# edited\n")
+        assert_refused(bench, None, f"{edited_file.name} has changed", "undo the edit")
+        edited_file.write_text(first_text)
+        assert bench.run(resume=True).folder == folder
 
-    drive_bench(tmp_path, NIGHT.replace("voters = 3", f'voters = 3\nprotocols = ["{protocol}"]'), 1, scenario)
+    campaign = NIGHT.replace("voters = 3", f'voters = 3\nprotocols = ["{protocol}"]')
+    drive_bench(tmp_path, f'{campaign}[checks]\nfile = "{check}"\n', 1, scenario)
 
 
 def test_stored_plan_with_strange_code_is_not_resumed(tmp_path):
