@@ -31,13 +31,18 @@ trust_code_option = click.option(
 )
 
 
+def is_code_trusted() -> bool:
+    """Whether the command was given --trust-code."""
+    context = click.get_current_context(silent=True)
+    return context is not None and bool(context.meta.get(TRUST_META_KEY))
+
+
 def confirm_code(run: Path, pieces: Iterable[StoredCode]) -> None:
     """Raises UsageError unless the code is known, --trust-code allows it this once, or the user says yes."""
     from ..execution.recording.stored_code import remember_code, select_new_code
 
     new_pieces = select_new_code(pieces)
-    context = click.get_current_context(silent=True)
-    if not new_pieces or (context is not None and context.meta.get(TRUST_META_KEY)):
+    if not new_pieces or is_code_trusted():
         return
     names = ", ".join(dict.fromkeys(piece.name for piece in new_pieces))
     notice = f"{run}: this command executes code that you have not run before: {names}"

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,8 +12,9 @@ import click
 from ..errors import UsageError
 from ..util.plurals import format_count
 from .common import FOLDER, json_option, plain_option, run_argument
+from .consent import is_code_trusted
 from .firmware import firmware_option, prepare_to_replay, recorded_firmware_source
-from .printing import align_columns, print_json, print_result, rich_console, styled_text
+from .printing import align_columns, echo_line, print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
 from .replay_output import parse_campaign_time, position_to_json, print_board_state, print_difference, print_position
 
@@ -21,6 +23,10 @@ if TYPE_CHECKING:
     from ..output.replay.stepper import ReplayStepper
 
 EXIT_FAITHFUL, EXIT_DIFFERS, EXIT_UNKNOWN = 0, 1, 3
+ONLY_CHECKSUMS_WARNING = (
+    "warning: the run's own firmware was not replayed beside this one, so only checksums are compared, and an earlier"
+    " difference may be missed. If you have never run that firmware, --trust-code allows it"
+)
 
 
 @click.command()
@@ -107,12 +113,29 @@ def replay(
 
     recorded_run = recording.read_recording(run, program_folder)
     try:
-        if board is None:
-            return _replay_all_boards(recorded_run, as_json)
-        return _replay_one_board(recorded_run, board, until_s, expression, interactive, debug, as_json)
+        with _compare_with_own_firmware(recorded_run, program_folder):
+            if board is None:
+                return _replay_all_boards(recorded_run, as_json)
+            return _replay_one_board(recorded_run, board, until_s, expression, interactive, debug, as_json)
     except ProgramError as error:
         folder = recorded_run.program_folder
         raise UsageError(f"{error}; it was run in {folder}, and --program-folder names another folder") from None
+
+
+@contextmanager
+def _compare_with_own_firmware(recorded_run: Any, program_folder: Path | None) -> Iterator[None]:
+    """If this process has other firmware than the run had, gives the recording the steps of the run's own."""
+    from ..output.replay.reference import replay_own_firmware, uses_other_firmware
+
+    recorded_run.has_other_firmware = uses_other_firmware(recorded_run.folder)
+    if not recorded_run.has_other_firmware:
+        yield
+        return
+    with replay_own_firmware(recorded_run.folder, program_folder, is_trusted=is_code_trusted()) as folder:
+        if folder is None:
+            echo_line(ONLY_CHECKSUMS_WARNING, err=True)
+        recorded_run.reference_folder = folder
+        yield
 
 
 def _replay_one_board(
@@ -183,7 +206,7 @@ def _run_to_stop_point(stepper: ReplayStepper, until_s: float | None, expression
 
 def _replay_all_boards(recorded_run: Any, as_json: bool) -> int:
     from ..output.replay import verdict
-    from ..output.replay.engine import RunReplay
+    from ..output.replay.engine import RunReplay, sort_by_time
     from ..output.replay.explain import explain_first_difference
 
     engine = RunReplay(recorded_run)
@@ -192,7 +215,9 @@ def _replay_all_boards(recorded_run: Any, as_json: bool) -> int:
         results = engine.run(lambda done: progress("replay", done, total_steps))
         explain_first_difference(recorded_run, results)
     document = verdict.replay_summary(recorded_run, engine, results)
-    print_result(as_json, document, lambda: _print_replay_results(results, document))
+    print_result(
+        as_json, document, lambda: _print_replay_results(results, sort_by_time(recorded_run, results), document)
+    )
     return {"faithful": EXIT_FAITHFUL, "differs": EXIT_DIFFERS, "unknown": EXIT_UNKNOWN}[document["replay"]]
 
 
@@ -209,7 +234,10 @@ def _tabulate_boards(results: Sequence[BootReplayResult]) -> list[str]:
     return align_columns(rows)
 
 
-def _print_replay_results(results: Sequence[BootReplayResult], document: dict[str, Any]) -> None:
+def _print_replay_results(
+    results: Sequence[BootReplayResult], differing: Sequence[BootReplayResult], document: dict[str, Any]
+) -> None:
+    """differing: the boots that differ, the earliest first."""
     console = rich_console()
     for line in _tabulate_boards(results):
         console.print(line)
@@ -220,7 +248,7 @@ def _print_replay_results(results: Sequence[BootReplayResult], document: dict[st
         console.print(f"up to {unrecorded_ms} ms at the end of a boot were not recorded")
     # A board that has differed once usually goes on differing, so its first difference is the one to look at.
     first_differences: dict[str, ReplayDifference] = {}
-    for difference in filter(None, (result.difference for result in results)):
+    for difference in filter(None, (result.difference for result in differing)):
         first_differences.setdefault(difference.board, difference)
     for difference in first_differences.values():
         print_difference(difference)
@@ -238,5 +266,9 @@ def _print_replay_results(results: Sequence[BootReplayResult], document: dict[st
         console.print(styled_text("unknown:", "bold yellow"), f"{steps_text} replayed, and all of them match")
     if document["torn"]:
         console.print(document["torn"])
+    if differing:
+        console.print(
+            "no verdict after a difference: the recorded inputs no longer fit. Run the campaign again for one"
+        )
     if document["violated"]:
         console.print(f"violates again: {', '.join(document['violated'])}")

@@ -95,6 +95,8 @@ class Recording:
     truncation_reason: str | None = None  # why the recording of a finished run could be read only in part
     events_on_disk: EventsOnDisk | None = None  # set for a long run, whose `history` has only the boot events
     program_folder: str = ""  # where the boards' program is run, if they have one
+    has_other_firmware: bool = False  # whether it is replayed with other firmware than the run's
+    reference_folder: Path | None = None  # then the effects of each step with the run's own, if they are known
 
 
 def require_replayable(folder: Path) -> None:
@@ -125,7 +127,10 @@ def read_recording(folder: Path, program_folder: Path | None = None) -> Recordin
     }
     if not boards:
         raise UsageError(
-            f"{folder}: none of its boards made a recording; set `flight = true` in the rig file, and run again"
+            f"{folder}: none of its boards made a recording, which needs `flight = true` in the rig file. On an ESP32"
+            " without PSRAM, that leaves too little heap for the default protocols: run a short campaign with --force,"
+            " or fewer protocols, or use a board with PSRAM. Or run the campaign, or the file that `brownout shrink`"
+            " makes of this run, with --rig sim, and replay that"
         )
     pieces = RecordedPieces(boards.values())
     tap_errors: list[str] = []

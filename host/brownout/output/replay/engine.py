@@ -11,9 +11,10 @@ from __future__ import annotations
 import gc
 import struct
 from bisect import bisect_left
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import chain
+from itertools import chain, islice, takewhile
+from pathlib import Path
 from typing import Any
 
 from brownout_node.core import schema
@@ -49,6 +50,7 @@ from ...protocols.own_modules import copy_config, own_modules
 from ...protocols.programs.journal_store import STORE_ADDRESS, unpack_records
 from ...protocols.programs.protocol import ProgramReplica
 from ...protocols.registry import EVENTS
+from . import effects
 
 MAX_SILENT_BOOT_MS = 600  # a shorter boot may not have sent any of its recording
 MAX_LISTED_KEYS = 6  # listed in a message
@@ -125,6 +127,7 @@ class MemoryJournal:
     def __init__(self, content: dict[int, bytes], condition: int) -> None:
         self.content = dict(content)
         self.condition = condition
+        self.appended: list[tuple[int, bytes | None]] | None = None  # if set, it collects the records
 
     def get(self, key: int) -> bytes | None:
         return self.content.get(key)
@@ -133,6 +136,8 @@ class MemoryJournal:
         return sorted(key for key in self.content if low <= key < high)
 
     def append(self, records: list[tuple[int, bytes | None]]) -> None:
+        if self.appended is not None:
+            self.appended += records
         for key, value in records:
             if value is None:
                 self.content.pop(key, None)
@@ -154,8 +159,14 @@ def ignore_message(_source: int, _kind: int, _fields: Any) -> None:
 class BoardReplay:
     """Replays one board, step by step. `node` and `boot` are the current ones; `step` spans all boots."""
 
-    def __init__(self, record: BoardRecord, message_store: MessageStore, by_events: bool) -> None:
+    def __init__(
+        self, record: BoardRecord, message_store: MessageStore, by_events: bool, reference_folder: Path | None = None
+    ) -> None:
+        """reference_folder: has the effects that each step must have; see effects.py."""
         self.record = record
+        self._reference_folder = reference_folder
+        self._reference_steps: Iterator[list[effects.Effect]] = iter(())
+        self.on_effects: Callable[[int, list[effects.Effect]], None] | None = None  # with the boot's number
         self.message_store = message_store
         self.config = Config(dict(record.config))
         self.results: list[BootReplayResult] = []
@@ -268,6 +279,8 @@ class BoardReplay:
         for kind in (schema.TRAP, schema.DESCRIBE, schema.TELEMETRY_ACK):
             self.node.handle(kind, ignore_message)
         self._last_matching_step = self.step
+        if self._reference_folder is not None:
+            self._reference_steps = effects.read_effects(self._reference_folder, self.record.number, boot.number)
         if not self.keeps_events:
             self.events_by_boot.clear()
         self._boot_events = self.events_by_boot[boot.number] = []
@@ -313,8 +326,13 @@ class BoardReplay:
             elif kind == ORDER:
                 begin_order(node, now_ms, *struct.unpack(ORDER_DATA, data))
                 self.held_ms = find_held_ms(entries)
+        records = self._journal.appended = []
         step(node, self._journal, self._record_sent_message, self._boot_events.append)
         self.results[-1].replayed += 1
+        if self.on_effects is not None:
+            self.on_effects(boot.number, self._list_effects(records))
+        if self._reference_folder is not None and self.current_result.difference is None:
+            self._compare_effects(node, boot, self._list_effects(records))
         if len(node.stream) > self._compared_bytes:
             self._compare_streams(node, boot)
 
@@ -325,7 +343,35 @@ class BoardReplay:
         self.sent_messages.append((recipient, data))
         self.message_store.add(self.config.board, data)
 
+    def _list_effects(self, records: list[tuple[int, bytes | None]]) -> list[effects.Effect]:
+        return [
+            *((effects.STORED, key, None if value is None else bytes(value)) for key, value in records),
+            *((effects.SENT, recipient, bytes(data)) for recipient, data in self.sent_messages),
+            *((effects.REPORTED, 0, bytes(event)) for event in self.last_step_events),
+        ]
+
     # Comparing.
+
+    def _compare_effects(self, node: ReplayedNode, boot: BootRecord, replayed: list[effects.Effect]) -> None:
+        """Compares this step with what the run's own firmware does in it."""
+        recorded = next(self._reference_steps, replayed)
+        if recorded == replayed:
+            return
+        entries = self.last_step_entries
+        last_input = next((entry for entry in reversed(entries) if entry.kind not in (STATE, OUTPUT)), entries[-1])
+        what, recorded_text, replayed_text = effects.describe_difference(recorded, replayed)
+        self.current_result.difference = ReplayDifference(
+            self.record.name,
+            boot.number,
+            self.step,
+            self.step - 1,
+            last_input.now_ms,
+            what,
+            recorded_text,
+            replayed_text,
+            _describe_timed_entry(last_input),
+            node_state(node),
+        )
 
     def _compare_streams(self, node: ReplayedNode, boot: BootRecord) -> None:
         """Compares what both recorders have written since the last call."""
@@ -418,6 +464,22 @@ class BoardReplay:
             return
 
 
+def sort_by_time(recording: Recording, results: Sequence[BootReplayResult]) -> list[BootReplayResult]:
+    """Those of these boots that differ, the earliest difference first. Each board counts its steps for itself."""
+
+    def find_time_ns(result: BootReplayResult) -> int:
+        assert result.difference is not None
+        boot = next(boot for boot in recording.boards[result.board].boots if boot.number == result.boot)
+        earlier_boots = takewhile(lambda other: other is not result, results)
+        step_count = result.difference.step - sum(
+            other.replayed for other in earlier_boots if other.board == result.board
+        )
+        held_ms = find_held_ms(chain.from_iterable(islice(boot.steps, step_count)))
+        return (boot.offset_ns or 0) + (result.difference.now_ms + held_ms) * 1_000_000
+
+    return sorted((result for result in results if result.difference is not None), key=find_time_ns)
+
+
 def _is_same_event(recorded: BoardEvent, array: list[Any]) -> bool:
     """Quickly checks that an event matches the recorded one, without decoding it by the schema. Nearly all do."""
     values = [value.hex() if type(value) is bytes else value for value in array[HEADER_FIELD_COUNT:]]
@@ -494,7 +556,7 @@ class RunReplay:
     def __init__(self, recording: Recording) -> None:
         self.recording = recording
         self.boards = {
-            name: BoardReplay(record, recording.contents, recording.by_events)
+            name: BoardReplay(record, recording.contents, recording.by_events, recording.reference_folder)
             for name, record in recording.boards.items()
         }
         for board in self.boards.values():

@@ -19,7 +19,7 @@ from ...execution.recording.recording import Recording
 from ...execution.recording.stream import STATE, StreamEntry
 from ...history.manifest import Manifest
 from ...protocols.portability.members import find_first_float
-from .engine import BoardReplay, BootReplayResult, RunReplay, state_target_name
+from .engine import BoardReplay, BootReplayResult, RunReplay, sort_by_time, state_target_name
 
 SEARCH_TIMEOUT_S = 20.0
 INTEGER_BITS = 63  # tried per integer
@@ -35,10 +35,10 @@ class _StopReplayError(Exception):
 
 def explain_first_difference(recording: Recording, results: Sequence[BootReplayResult]) -> None:
     """Adds an explanation to the earliest difference of the run, if there is one."""
-    differing = [result for result in results if result.difference is not None]
-    if not differing:
+    differing = sort_by_time(recording, results)
+    if not differing or recording.has_other_firmware:  # which explains it better
         return
-    earliest = min(differing, key=lambda result: _difference_time_ns(recording, result))
+    earliest = differing[0]
     assert earliest.difference is not None
     explanation = BitFlipSearch(recording, earliest).run() or _explain_by_floats(recording, earliest.board)
     if explanation is not None:
@@ -58,13 +58,6 @@ def _explain_by_floats(recording: Recording, board: str) -> str | None:
                 " in a replay; use integers where a replay has to be exact"
             )
     return None
-
-
-def _difference_time_ns(recording: Recording, result: BootReplayResult) -> int:
-    assert result.difference is not None
-    boots = recording.boards[result.board].boots
-    offset_ns = next(boot.offset_ns for boot in boots if boot.number == result.boot)
-    return (offset_ns or 0) + result.difference.now_ms * 1_000_000
 
 
 class BitFlipSearch:

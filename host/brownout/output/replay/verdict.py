@@ -13,15 +13,12 @@ from ... import verdicts
 from ...execution.recording.recording import Recording
 from ...hardware.transport.events import decode_events
 from ...history.types import BoardEvent
-from .engine import SHELL_EVENT_FIELDS, UNREPLAYED_EVENTS, BootReplayResult, RunReplay
+from .engine import SHELL_EVENT_FIELDS, UNREPLAYED_EVENTS, BootReplayResult, RunReplay, sort_by_time
 
 
 def replay_summary(recording: Recording, replay: RunReplay, results: Sequence[BootReplayResult]) -> dict[str, Any]:
     """Returns the document that `brownout replay --json` prints."""
-    differences = sorted(
-        (result.difference for result in results if result.difference is not None),
-        key=lambda difference: difference.step,
-    )
+    differences = [result.difference for result in sort_by_time(recording, results) if result.difference]
     incomplete = [result for result in results if result.why is not None]
     verdict = "differs" if differences else "unknown" if incomplete or recording.truncation_reason else "faithful"
     boots = [{**asdict(result), "difference": None} for result in results]
@@ -33,18 +30,23 @@ def replay_summary(recording: Recording, replay: RunReplay, results: Sequence[Bo
         "boards": list(recording.boards),
         "first": f"{differences[0].step} of {differences[0].board}" if differences else None,
         "differences": [to_json_value(asdict(difference)) for difference in differences],
-        "violated": _find_violated_checks(recording, replay, has_differences=bool(differences)),
+        "violated": _find_violated_checks(recording, replay) if _has_verdict(recording, verdict) else None,
         "torn": recording.truncation_reason,
         "boots": boots,
     }
 
 
-def _find_violated_checks(recording: Recording, replay: RunReplay, *, has_differences: bool) -> list[str] | None:
-    """A long run is not judged again. Its own verdict holds if the replay made the same events; else this is None."""
+def _has_verdict(recording: Recording, outcome: str) -> bool:
+    """The recorded inputs are the answers to what the run's code did, so they judge only code that does the same."""
+    if recording.has_other_firmware:
+        return outcome == "faithful" and recording.reference_folder is not None
+    return outcome != "differs"
+
+
+def _find_violated_checks(recording: Recording, replay: RunReplay) -> list[str]:
+    """A long run is not judged again. Its own verdict holds, since the replay has made the same events."""
     if recording.events_on_disk is None:
         return violated_checks(recording, replay)
-    if has_differences:
-        return None
     return [
         check["name"] for check in verdicts.load_verdict(recording.folder)["checks"] if check["verdict"] == "invalid"
     ]
