@@ -70,6 +70,7 @@ def request(
     Prints their answers, and neither flashes nor restarts them. BOARDS is one name, several with commas, or `all`. Each
     is asked in turn, so `brownout request all read KEY` shows what each board holds. OPERATION is `put`, `get` or `cas`
     on the voted log, `write`, `read` or `delete` on the gossip store, or one of your own protocol.
+    An operation that writes a value needs VALUE.
 
     The exit code is 1 if a board refuses, and 3 if one does not answer.
     """

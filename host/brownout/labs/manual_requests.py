@@ -13,6 +13,7 @@ from brownout_node.core.errors import MessageError
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.workload import PlannedOperation, WorkloadPlan, read_operation
+from ..consistency.workloads import operation_definition
 from ..errors import UsageError
 from ..execution.clients import Workload
 from ..hardware.transport.mqtt import connect_to_brokers, multi_broker_connector
@@ -30,12 +31,17 @@ FIRST_CLIENT_AT_S = 1_700_000_000  # client ids count the seconds since this Uni
 def read_manual_request(keys: Mapping[str, str], campaign: Campaign | None) -> PlannedOperation:
     """keys: those of an [[operation]]. Raises UsageError."""
     table = TomlTable({"at_s": 0.0, **keys}, "request")
-    if campaign is not None:
-        return read_operation(table, 0.0, campaign.workload.model, campaign.protocols)
+    model = None if campaign is None else campaign.workload.model
     try:
-        return read_operation(table, 0.0, None, DEFAULT_PROTOCOLS)
+        entry = read_operation(table, 0.0, model, DEFAULT_PROTOCOLS if campaign is None else campaign.protocols)
     except UsageError as error:
+        if campaign is not None:
+            raise
         raise UsageError(f"{error}. For other protocols, name their campaign with --campaign") from None
+    # A campaign's clients would make a value up, and that would replace the user's data.
+    if entry.value is None and operation_definition(model, entry.operation).is_write:
+        raise UsageError(f"request: `{entry.operation}` needs a VALUE after its KEY; nothing was sent")
+    return entry
 
 
 def send_requests(

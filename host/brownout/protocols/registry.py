@@ -33,6 +33,7 @@ from . import operations, votes
 from .declarations import check_shape
 from .digest_reports import OPTIONS_KEY as DIGEST_REPORTS_KEY
 from .hooks import START_KEY, board_source, find_hook_use
+from .import_limit import import_with_time_limit
 from .operations import GOSSIP_OPERATIONS, ClientOperation, numbered_keys
 
 DEFAULT_PROTOCOLS = ("membership", "gossip", "vote")
@@ -302,7 +303,7 @@ def register_custom_protocol(file: str, source: str, sibling_files: Collection[s
     module.__package__ = core.__name__
     sys.modules[full_name] = module
     try:
-        execute_source(file, source, module)
+        import_with_time_limit(file, lambda: execute_source(file, source, module))
         if not hasattr(module, "PROTOCOL"):
             raise UsageError(f"{file}: not a protocol; it must assign its class to PROTOCOL")
         check_shape(file, source, module)

@@ -21,6 +21,7 @@ from .models import UNSET
 MAX_OPERATIONS = 2_000_000
 EVENT_TYPES = ("invoke", "ok", "fail", "info")
 FORMAT_BY_EXTENSION = {".log": "jepsen-log", ".edn": "edn", ".jsonl": "jsonl", ".json": "jsonl", ".ndjson": "jsonl"}
+LINE_NUMBER = re.compile(r"\s*(\d+)(?:[:.)]|\s*[|\u2502\u2192]|\s)\s*")
 NEMESIS = EdnAtom(KEYWORD, "nemesis")
 
 
@@ -49,6 +50,7 @@ class RecordedEvent(NamedTuple):
 
 def parse_events(text: str, file_format: str) -> Iterator[RecordedEvent]:
     """Yields every event in order, the nemesis's too. Raises HistoryFormatError at the first unreadable line."""
+    refuse_line_numbers(text)
     invocation_count = text.count("invoke")
     if invocation_count > MAX_OPERATIONS:
         first_excess = next(islice(re.finditer("invoke", text), MAX_OPERATIONS, None))
@@ -57,6 +59,13 @@ def parse_events(text: str, file_format: str) -> Iterator[RecordedEvent]:
             f"line {line_number}: operation {MAX_OPERATIONS + 1:,} begins here; the limit is {MAX_OPERATIONS:,}"
         )
     return PARSERS_BY_FORMAT[file_format](text)
+
+
+def refuse_line_numbers(text: str) -> None:
+    """Raises HistoryFormatError for a history that was copied with its line numbers, as `cat -n` prints them."""
+    number = LINE_NUMBER.match(text)
+    if number and guess_format(text) is None and guess_format(text[number.end() :]):
+        raise HistoryFormatError(f"line 1: it begins with its number, {number[1]}; remove the line numbers")
 
 
 def guess_format(text: str) -> str | None:

@@ -24,7 +24,14 @@ from ...util.columns import pad_columns
 from ...util.plurals import format_count, inflect
 from . import edn
 from .edn import to_json_value
-from .formats import FORMAT_BY_EXTENSION, PARSERS_BY_FORMAT, HistoryFormatError, RecordedEvent, guess_format
+from .formats import (
+    FORMAT_BY_EXTENSION,
+    PARSERS_BY_FORMAT,
+    HistoryFormatError,
+    RecordedEvent,
+    guess_format,
+    refuse_line_numbers,
+)
 from .keys import KeyResult, check_key, check_keys
 from .models import ANY_VALUE, MODELS, UNSET, Call, SequentialModel
 from .recorded import CallSource, events_to_calls, find_time_reversal, read_events
@@ -348,6 +355,7 @@ def detect_format(path: Path, text: str) -> str:
     uncompressed_path = path.with_suffix("") if path.suffix.lower() == ".gz" else path
     file_format = FORMAT_BY_EXTENSION.get(uncompressed_path.suffix.lower()) or guess_format(text)
     if file_format is None:
+        refuse_line_numbers(text)
         raise HistoryFormatError(
             f"line 1: neither {path.suffix or 'a name without an extension'} nor its content shows the format; give"
             f" --format: {', '.join(PARSERS_BY_FORMAT)}"
