@@ -24,6 +24,7 @@ BACKUP_STATES = {  # a release's folder -> the cluster, height and digest of all
     ".": (7, 14, "39d308a7ff07e02d"),
     "672187d": (7, 384, "33af6bebf9545038"),
     "acd5c3a": (7, 383, "e2bbcacca978d801"),
+    "448302c": (7, 308, "3f19a610345391b9"),
 }
 LabCommand = Callable[..., Any]
 
@@ -53,7 +54,9 @@ def lab_folder(home: Path) -> Path:
     return home / "state" / "brownout" / "lab"
 
 
-@pytest.mark.parametrize("release", BACKUP_STATES)
+@pytest.mark.parametrize(
+    "release", [pytest.param(name, marks=[pytest.mark.long] * (name == "acd5c3a")) for name in BACKUP_STATES]
+)
 def test_released_journals_survive_flash_and_restore(release: str, run_lab_command: LabCommand, tmp_path: Path) -> None:
     cluster, height, digest = BACKUP_STATES[release]
     flashed = run_lab_command("flash", "--json")

@@ -12,15 +12,12 @@ import click
 import pytest
 from brownout import cli
 
-RELEASE_FOLDER = Path(__file__).parent / "data" / "acd5c3a"
+RELEASE_FOLDER = Path(__file__).parent / "data" / "448302c"
 COMMANDS = json.loads((RELEASE_FOLDER / "command-line.json").read_text())
 PUBLIC_NAMES = json.loads((RELEASE_FOLDER / "public.json").read_text())
-# That release had these only as the former names of something else.
-FORMER_COMMANDS = {"bench"}
-FORMER_MEMBERS = {
-    "Run": {"connectivity"},
-    "Rig": {"bench", "chip", "desk", "is_desk", "lab", "made", "models", "on_netem", "simulated", "virtual"},
-}
+# That release had these, and its manual did not show them.
+FORMER_COMMANDS = {"link partition"}
+FORMER_MEMBERS = {"Outage": {"end_error_ms"}}
 
 
 def find_command(command_path: str) -> click.Command:

@@ -15,7 +15,7 @@ from brownout.output.replay.engine import RunReplay
 pytestmark = pytest.mark.rest
 
 DATA_FOLDER = Path(__file__).parent / "data"
-RELEASES = ("732726a", "acd5c3a")
+RELEASES = ("732726a", "448302c")
 CURRENT_VERSION = "today"
 PROGRAM_CHANGES = {
     "store": ("say(store={key: kept[key]})", "say(store={key: kept[key], 'more': 1})"),

@@ -18,15 +18,15 @@ from brownout.history.integrity import folder_checksums
 pytestmark = pytest.mark.rest
 
 DATA_FOLDER = Path(__file__).parent / "data"
-CURRENT_RELEASE = DATA_FOLDER / "acd5c3a"
+CURRENT_RELEASE = DATA_FOLDER / "448302c"
 INVALID_RUNS = ("run-invariant-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz")
 RESUMED_RUN, UNFINISHED_RUN = "run-resumed-1.tar.gz", "run-unfinished-1.tar.gz"  # both are unknown
 UNRECORDED_RUNS = ("run-outage-1.tar.gz", "run-cluster-1.tar.gz", "run-simulated-lamps-1.tar.gz", "run-server-1.tar.gz")
 STORED_RUNS = [
-    pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[pytest.mark.long] if is_soak else [])
+    pytest.param(archive, id=archive.relative_to(DATA_FOLDER).as_posix(), marks=[pytest.mark.long] if is_long else [])
     for archive in sorted(DATA_FOLDER.glob("**/run-*.tar.gz"))
     if archive.name != UNFINISHED_RUN
-    for is_soak in ["soak" in archive.name]
+    for is_long in ["soak" in archive.name or archive.parent.name == "acd5c3a"]  # each of its runs has a newer twin
 ]
 
 
@@ -89,8 +89,9 @@ def test_report_of_stored_run_repeats_it_with_its_firmware(tmp_path: Path) -> No
     ]
 
 
-def test_released_protocol_template_passes_its_tests(tmp_path: Path) -> None:
-    folder = shutil.copytree(CURRENT_RELEASE / "tally", tmp_path / "tally")
+@pytest.mark.parametrize("name", ["tally", "lab-tests"])
+def test_released_program_passes_its_tests(name: str, tmp_path: Path) -> None:
+    folder = shutil.copytree(CURRENT_RELEASE / name, tmp_path / name)
     subprocess.run([sys.executable, "-m", "pytest", "-q"], cwd=folder, check=True)
 
 
@@ -100,6 +101,7 @@ def test_released_protocol_template_passes_its_tests(tmp_path: Path) -> None:
         ("2bcbe19", "173.8 +3.156"),
         ("672187d", "156.7 +3.264"),
         ("acd5c3a", "156.7 +3.264"),
+        ("448302c", "156.7 +3.264"),
     ],
 )
 def test_stored_study_is_compared(
@@ -136,9 +138,10 @@ def test_stored_search_is_listed(tmp_path: Path, capsys: pytest.CaptureFixture[s
 
 
 @pytest.mark.long
-def test_stored_soak_runs_are_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.parametrize("release", ["acd5c3a", "448302c"])
+def test_stored_soak_runs_are_compared(release: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     for seed in (1, 2):
-        shutil.unpack_archive(CURRENT_RELEASE / f"run-soak-{seed}.tar.gz", tmp_path)
+        shutil.unpack_archive(DATA_FOLDER / release / f"run-soak-{seed}.tar.gz", tmp_path)
     assert main(["compare", str(tmp_path / "soak-1"), str(tmp_path / "soak-2")]) == 0
     assert "spread" in capfd.readouterr().out
 
