@@ -165,10 +165,8 @@ class ControlPage:
         self.path = control_path(image)
         *offsets, size = accumulate(map(struct.calcsize, CONTROL_LAYOUT.values()), initial=0)
         self._offsets = dict(zip(CONTROL_LAYOUT, offsets, strict=True))
-        existing = self.path.read_bytes() if self.path.exists() else b""
-        if len(existing) != size:  # an older release's page is shorter
-            self.path.write_bytes(existing[:size].ljust(size, b"\0"))
-        self._fd = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
+        self._fd = os.open(self.path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
+        os.ftruncate(self._fd, size)
         self._clock_sample = {"monotonic_us": 0, "counted_ms": 0}
 
     def _read_section(self, section: str) -> tuple[Any, ...]:

@@ -145,6 +145,15 @@ def test_moved_imports_are_replaced_only_in_older_runs(format_entry, exit_code: 
     assert main(["check", str(run), "--trust-code"]) == exit_code
 
 
+def test_third_format_adds_one_step_to_the_chain(monkeypatch: pytest.MonkeyPatch) -> None:
+    def mark(document: upgrade.Document) -> upgrade.Document:
+        return document | {"had_protocols": "protocols" in document}
+
+    monkeypatch.setattr(upgrade, "RUN_STEPS", [*upgrade.RUN_STEPS, upgrade.RunStep(mark, mark)])
+    assert [upgrade.upgrade_plan({}, number).get("had_protocols") for number in (1, 2, 3)] == [True, False, None]
+    assert ["had_protocols" in upgrade.upgrade_manifest({"format": number}) for number in (2, 3)] == [True, False]
+
+
 def test_moved_modules_are_where_the_upgrade_says() -> None:
     for name in upgrade.MOVED_MODULES.values():
         assert importlib.import_module(name).__name__ == name

@@ -80,7 +80,7 @@ ARGUMENTS = {
     "sweep": "tiny.toml --seeds 1-1 --jobs 1 --rig sim",
     "test": "--bin ./app.bin --seeds 1-1 --jobs 1",
     "watch": "RUN --once",
-    **{f"link {name}": "b1" for name in ("cut", "delay", "isolate", "loss", "partition", "split")},
+    **{f"link {name}": "b1" for name in ("cut", "delay", "isolate", "loss", "split")},
     **{f"power {name}": "b1" for name in ("cycle", "off", "on", "reset", "state")},
 }
 

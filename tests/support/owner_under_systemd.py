@@ -52,7 +52,7 @@ class UnprivilegedGateway(LocalGateway):
 
 def kill_broker_repeatedly() -> int:
     """How many processes a campaign finds that kills the broker eight times, as fast as it can."""
-    broker = BenchBroker(UnprivilegedGateway("east"), "mosquitto", prefers_own_unit=True)
+    broker = BenchBroker(UnprivilegedGateway("east"))
     pids = set()
     for _ in range(8):
         pids.add(broker.state()["pid"])

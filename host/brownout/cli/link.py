@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -147,11 +146,6 @@ def _partition_boards(groups: Sequence[str], rig_name: str, as_json: bool, for_s
         )
     cuts = [[list(sources), list(targets)] for sources, targets in cuts_between_groups(board_groups)]
     _apply_link_fault(rig_name, as_json, for_s, "split", all_boards, {"cuts": cuts})
-
-
-partition = copy.copy(split)  # an alias
-partition.name, partition.hidden = "partition", True
-link.add_command(partition)
 
 
 @boards_command_decorator(link, for_option)

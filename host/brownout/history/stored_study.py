@@ -14,8 +14,8 @@ from ..errors import UsageError
 from . import table_files
 from .integrity import read_json_object, translate_read_errors
 from .study_folder import MARK_COLUMNS, RUNS_PARQUET, SUMMARY
+from .upgrade import FIRST_FORMAT, apply_steps
 
-STUDY_FORMAT = 2
 QUIET_HEALS_KEY = "has_quiet_heals"  # in the summary
 FORMER_METRIC_NAMES = {  # the former name -> today's
     "rumour_to_all_ms": "spread_ms",
@@ -55,7 +55,7 @@ def open_study(folder: Path) -> StoredStudy:
     _require_known_format(folder, summary)
     study = StoredStudy(_read_rows(folder), summary.get("own_metrics", {}), summary.get("main_metrics", []))
     study = study._replace(has_quiet_heals=summary.get(QUIET_HEALS_KEY, False))
-    return study if summary.get("format") == STUDY_FORMAT else _translate_former_names(study)
+    return apply_steps(study, int(summary.get("format", FIRST_FORMAT)), STUDY_STEPS)
 
 
 def require_continuable(folder: Path) -> None:
@@ -88,6 +88,10 @@ def _translate_former_names(study: StoredStudy) -> StoredStudy:
     rows = [_translate_row(row, study.own_metrics) for row in study.rows]
     main_metrics = [_translate_name(name, study.own_metrics) for name in study.main_metrics]
     return StoredStudy(rows, study.own_metrics, main_metrics)
+
+
+STUDY_STEPS = [_translate_former_names]  # a new format adds its step here
+STUDY_FORMAT = FIRST_FORMAT + len(STUDY_STEPS)
 
 
 def _translate_row(row: Mapping[str, Any], own_names: Container[str]) -> dict[str, Any]:

@@ -1,24 +1,27 @@
 """Brings the documents of a stored run into today's shape. documents.py calls these functions whenever it reads one.
 
-They work in memory, and never rewrite a folder, which has checksums. Each leaves today's documents as they are, and
-passes over what is malformed. Must not invent a key whose absence spares a run from a rule, such as `examination`.
+Each format has one step that leads to the next, and a document goes through all steps from its own format on. They work
+in memory, and never rewrite a folder, which has checksums. Each passes over what is malformed.
+Must not invent a key whose absence spares a run from a rule, such as `examination`.
 Must not import the firmware, since a manifest is read before the firmware is selected.
 """
 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple, TypeVar
 
 from ..util import resources
 from .stored_sentences import was_tested
+from .verdict import CAMPAIGN_CLOCK, VerdictDocument
 
 Document = dict[str, Any]
+Stored = TypeVar("Stored")
 
 FORMAT_KEY = "format"  # in the manifest; it holds for the whole folder
 FIRST_FORMAT = 1  # of a run whose manifest has no number
-RUN_FORMAT = 2  # of the runs that this release records
 FIRST_PROTOCOLS = ("membership", "gossip", "vote")  # what the boards ran before a plan named its protocols
 RECORDED_RIG_FILE_KEY = "recorded_rig_file"  # the `rig_file` of a manifest, if another has taken its place
 
@@ -39,10 +42,33 @@ IMPORT_PATTERN = re.compile(r"\bfrom (brownout[\w.]*) import ")
 HISTORY_CLASS_IMPORT = re.compile(r"\bfrom brownout\.history import (?=[A-Z])")  # it was a module, and is a package now
 
 
+class RunStep(NamedTuple):
+    """What turns the documents of one format into those of the next."""
+
+    manifest: Callable[[Document], Document]
+    plan: Callable[[Document], Document]
+
+
+def apply_steps(stored: Stored, stored_format: int, steps: Sequence[Callable[[Stored], Stored]]) -> Stored:
+    """steps: the first leads from format 1 to 2, the second from 2 to 3, and so on."""
+    for step in steps[stored_format - FIRST_FORMAT :]:
+        stored = step(stored)
+    return stored
+
+
 def upgrade_manifest(manifest: Document) -> Document:
     """The manifest keeps its number of the format, since that also describes the folder's other files."""
-    if manifest.get(FORMAT_KEY, FIRST_FORMAT) == RUN_FORMAT:
-        return manifest
+    return apply_steps(manifest, manifest.get(FORMAT_KEY, FIRST_FORMAT), [step.manifest for step in RUN_STEPS])
+
+
+def upgrade_plan(plan: Document, run_format: int) -> Document:
+    return apply_steps(plan, run_format, [step.plan for step in RUN_STEPS])
+
+
+# From format 1 to 2.
+
+
+def _upgrade_manifest_to_2(manifest: Document) -> Document:
     # The bundled rigs have moved, so an upgrade has removed the file that such a run names.
     rig_file = Path(str(manifest.get("rig_file")))
     if rig_file.match("brownout/shipped/rigs/*.toml") and not rig_file.exists():
@@ -51,9 +77,7 @@ def upgrade_manifest(manifest: Document) -> Document:
     return manifest
 
 
-def upgrade_plan(plan: Document, run_format: int) -> Document:
-    if run_format == RUN_FORMAT:
-        return plan
+def _upgrade_plan_to_2(plan: Document) -> Document:
     plan = {"protocols": list(FIRST_PROTOCOLS), "options": {}, "checker": None, "sources": {}} | plan
     if isinstance(plan["sources"], dict):
         plan["sources"] = {file: _upgrade_imports(str(source)) for file, source in plan["sources"].items()}
@@ -64,6 +88,13 @@ def _upgrade_imports(source: str) -> str:
     """Every line keeps its number."""
     source = HISTORY_CLASS_IMPORT.sub("from brownout import ", source)
     return IMPORT_PATTERN.sub(lambda match: f"from {MOVED_MODULES.get(match[1], match[1])} import ", source)
+
+
+RUN_STEPS = [RunStep(_upgrade_manifest_to_2, _upgrade_plan_to_2)]  # a new format adds its step here
+RUN_FORMAT = FIRST_FORMAT + len(RUN_STEPS)  # of the runs that this release records
+
+
+# Verdicts.
 
 
 def upgrade_verdict(verdict: Document) -> Document:
@@ -79,6 +110,16 @@ def upgrade_verdict(verdict: Document) -> Document:
         row.pop("unavailable_ms", None)  # it repeated a figure of `during.outage`
         row.pop("converged_ms", None)  # it repeated `catch_up.store`
     _move_spread_to_overall(verdict.get("metrics"))
+    return verdict
+
+
+def upgrade_verdict_times(
+    verdict: VerdictDocument, convert_times: Callable[[VerdictDocument], VerdictDocument]
+) -> VerdictDocument:
+    """A verdict without `clock` counts from the start of the record. Converting that needs the run's events."""
+    if "clock" not in verdict:
+        verdict = convert_times(verdict)
+        verdict["clock"] = CAMPAIGN_CLOCK
     return verdict
 
 

@@ -6,6 +6,7 @@ from typing import Any, NotRequired, TypedDict
 
 from .evidence_types import Evidence, NoteEvidence
 
+CAMPAIGN_CLOCK = "campaign"  # the `clock` of a verdict whose times count from the start of the campaign
 NOT_TRIED = "not tried"  # a result in an OutageRow
 LEFT_STEPS_KEY = "left_steps"  # a metric of `order`: the `number` of the step that boards left, `detail` and `remedy`
 

@@ -15,13 +15,14 @@ from ..checkers.analysis.run.first_violation import describe_first_violation
 from ..checkers.analysis.run.run import Run
 from ..checkers.analysis.run.verdict_part import VerdictPart
 from ..checkers.analysis.timeline.delays import describe_marks
-from ..checkers.analysis.timeline.timebase import CAMPAIGN_CLOCK, TimeConverter
+from ..checkers.analysis.timeline.timebase import TimeConverter
 from ..history.documents import read_verdict
 from ..history.folder import VERDICT, RunFolder, load_history
 from ..history.gc_tuning import disable_gc
 from ..history.stored_plan import StoredPlan
 from ..history.types import Check, History
-from ..history.verdict import VerdictDocument
+from ..history.upgrade import upgrade_verdict_times
+from ..history.verdict import CAMPAIGN_CLOCK, VerdictDocument
 from ..measuring.metrics.figures import RunFigures
 from ..measuring.verdict_metrics import compute_coverage, compute_metrics
 from ..protocols.code_ban import ban_check_files
@@ -107,18 +108,13 @@ def build_metrics(figures: RunFigures) -> dict[str, Any]:
 
 
 def load_verdict(folder: Path) -> VerdictDocument:
-    """Reads a run's verdict.json, or judges the run if there is none. Executes nothing from the folder.
-
-    Earlier releases counted times from the start of the record; these are converted to the campaign's clock.
-    """
+    """Reads a run's verdict.json, or judges the run if there is none. Executes nothing from the folder."""
     if not (folder / VERDICT).exists():
         with ban_check_files():
             return _judge_folder(folder)
-    document = read_verdict(folder)
-    if "clock" not in document:
-        document = TimeConverter(load_history(folder)).convert_times(document)
-        document["clock"] = CAMPAIGN_CLOCK
-    return document
+    return upgrade_verdict_times(
+        read_verdict(folder), lambda document: TimeConverter(load_history(folder)).convert_times(document)
+    )
 
 
 def check_run_folder(folder: Path) -> VerdictDocument:

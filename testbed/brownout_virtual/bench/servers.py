@@ -26,7 +26,7 @@ BROKER_PORT = 8883
 PLAIN_PORT = 1884  # on the gateway's loopback only, for the proxy
 FIRST_LINK_PORT = 9001
 READY_WITHIN_S = 15.0
-UNIT = "mosquitto"  # the default of `unit` in a rig file
+UNIT = "mosquitto"  # the gateway's own unit, which the mock takes for Brownout's too
 MOSQUITTO = "user root\n"  # what the mock adds to the configuration
 
 SSHD = f"""\

@@ -198,8 +198,6 @@ def test_gpioset_arguments_depend_on_libgpiod_version() -> None:
         ('["jig", "{board}"]', '"jig; rm -rf /"', "reset"),
         ('driver = "uhubctl"', 'driver = "uhubctl2"', "driver"),
         ('device = "1-1"', 'device = "-a"', "device"),
-        ('passwords = "p.json"', 'passwords = "p.json"\nunit = "*"', "unit"),
-        ('passwords = "p.json"', 'passwords = "p.json"\nunit = "-Hevil"', "unit"),
         ('name = "b1"', 'name = "-rf"', "name"),
         ('port = "/dev/x"', 'port = "-x"', "port"),
         ('outlet = "hub/1"', 'access_point = "attic"', "access_point"),

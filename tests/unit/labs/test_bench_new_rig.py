@@ -7,8 +7,6 @@ import random
 from pathlib import Path
 
 import pytest
-from brownout.config.campaign.file import load_campaign
-from brownout.config.campaign.planner import plan
 from brownout.config.rig.boards import BoardSpec, GatewaySpec
 from brownout.config.rig.file import read_rig
 from brownout.contracts import CommandResult, Support
@@ -19,7 +17,6 @@ from brownout.labs.bench import hub_discovery
 from brownout.labs.bench.hub_discovery import HubFinder, HubPort
 from brownout.labs.bench.new_rig import GatewayFacts, format_bench_rig_file, read_gateway_facts
 from brownout.labs.bench.owner_script import network_tools_used
-from brownout.subjects.own_firmware.lab.lab_needs import needs_device_proxy
 from cli_runner import run_brownout_json, run_in_process
 
 GATEWAY = GatewaySpec("pi", "ssh", "pi.local", 22, "pi", "key", "known_hosts", "/home/pi/.brownout/bin")
@@ -197,23 +194,6 @@ def test_rig_of_the_manual_runs_the_campaign_of_its_page(tmp_path):
     (tmp_path / "rig.toml").write_text(page[page.index("[rig]") :].partition("```")[0])
     assert list_campaigns(tmp_path)["split-brain"]["runs"]
     assert doctor.check_wifi(read_rig(tmp_path / "rig.toml")) == "boards join attic"
-
-
-@pytest.mark.parametrize(
-    ("works", "fault", "is_needed"),
-    [
-        ('line = "ok"', 'kind = "cycle"', False),
-        ('topic = "dev/{board}"', 'kind = "cycle"', True),
-        ('line = "ok"', 'kind = "broker_refuse", for_s = 2', True),
-    ],
-)
-def test_gateway_of_an_earlier_release_serves_what_it_can(tmp_path, works, fault, is_needed):
-    path = tmp_path / "outage.toml"
-    path.write_text(
-        f'fault = [{{ {fault}, at_s = 1 }}]\n[campaign]\nname = "a"\nduration_s = 9\nboards = 2\n'
-        f"[under_test]\nworks = {{ {works} }}\n"
-    )
-    assert needs_device_proxy(plan(load_campaign(str(path)), write_rig(tmp_path), 1), "bed", ()) == is_needed
 
 
 class ListingGateway:

@@ -85,7 +85,7 @@ BROKER_KEYS = TableKeys(RIG_FILE, "[broker]",
     "through_ssh": Key(BOOLEAN,
         "whether your computer reaches the broker through the gateway's sshd, as it always does behind a jump"
         " host", False),
-    "unit": Key(text_up_to(64), "the broker's systemd unit, on a gateway without `brownout-broker`", "mosquitto"),
+    "unit": Key(text_up_to(64), "has no effect: the broker is the unit `brownout-broker`", None),
     "ca": Key(PATH, "the certificate authority's `FOLDER/ca.pem`, which `brownout rig setup` creates"),
     "passwords": Key(PATH, "`passwords.json` in the same folder, with the MQTT passwords"),
 })  # fmt: skip

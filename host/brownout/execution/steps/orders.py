@@ -16,7 +16,6 @@ from ..base_session import SessionTestbed
 
 REPEAT_S = 0.25
 MAX_ATTEMPTS = 120
-NOT_FOLLOWING = "does not follow the steps; its firmware may be that of an earlier release"
 Records = list[tuple[int, bytes | None]]  # one write to the journal: keys, and their values
 
 
@@ -88,7 +87,7 @@ class BrokerOrders:
                     answer: bytes = self._answers.get(timeout=REPEAT_S)
                     if struct.unpack_from(follower.ANSWER, answer)[1] == number:
                         return answer
-        raise RigError(f"board {board} {NOT_FOLLOWING}, or it has lost its network")
+        raise RigError(f"board {board} does not follow the steps; it may have lost its network")
 
     def close(self) -> None:
         self._connection.close()

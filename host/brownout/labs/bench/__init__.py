@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Self
@@ -19,7 +18,6 @@ ISOLATION_METHODS = ("proxy", "nftables", "nftables-port", "hostapd")
 TC_FAULT_KINDS = ("bandwidth", "delay", "loss")  # keys of [links] that take "proxy" or "tc"
 BOARD_KEY_BY_METHOD = {"nftables": "address", "hostapd": "access_point", "tc": "device"}  # what each needs
 SETUP_ADVICE = "`brownout rig setup --install` brings the gateways up to date"
-_UNIT_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.@-]*", re.ASCII)
 LINK_KEYS = TableKeys(RIG_FILE, "[links]",
     "How a bench [causes network faults](../guides/bench.md#choose-what-cuts-a-link). By default the *link proxy* in"
     " front of the broker drops or delays messages.", {
@@ -74,10 +72,9 @@ class LinksSpec:
 
 @dataclass(frozen=True)
 class BrokerUnit:
-    """The broker's systemd unit on its gateway, and the files with which clients log in."""
+    """The broker's gateway, and the files with which clients log in."""
 
     gateway: str
-    unit: str
     ca: str
     passwords: str
     through_ssh: bool = False  # the host reaches it through the gateway's sshd
@@ -114,7 +111,6 @@ class BenchSpec(WiredLabConfig):
             links=LinksSpec(**links, by_tc=by_tc),
             broker=BrokerUnit(
                 gateway=broker.get_choice("gateway", gateways),
-                unit=_read_unit_name(broker),
                 ca=BROKER_KEYS.get(broker, "ca"),
                 passwords=BROKER_KEYS.get(broker, "passwords"),
                 through_ssh=BROKER_KEYS.get(broker, "through_ssh"),
@@ -182,18 +178,6 @@ def _read_access_point(table: TomlTable, gateways: Sequence[str]) -> AccessPoint
     if not device:
         raise table.make_error("device", "it is missing", "the interface that hostapd runs on, such as wlan0")
     return AccessPointSpec(table.get_choice("gateway", gateways), device)
-
-
-def is_unit_name(text: str) -> bool:
-    """True if systemctl reads the text as one unit, not as a pattern or an option."""
-    return _UNIT_NAME.fullmatch(text) is not None and len(text) <= 64
-
-
-def _read_unit_name(broker: TomlTable) -> str:
-    unit: str = BROKER_KEYS.get(broker, "unit")
-    if not is_unit_name(unit):
-        raise broker.make_error("unit", repr(unit), "the name of one systemd unit such as mosquitto")
-    return unit
 
 
 PLACE = BenchSpec

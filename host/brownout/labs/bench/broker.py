@@ -3,8 +3,7 @@
     systemctl kill -s SIGKILL|SIGSTOP|SIGCONT -- UNIT    ... show -p MainPID -- UNIT
     systemctl reset-failed -- UNIT    ... start -- UNIT
 
-systemctl accepts unit patterns and, after -H, other hosts, so the unit's name is validated, not only quoted. The unit
-must not restart by itself (Restart=no), or a kill would be over before it is noticed.
+The unit must not restart by itself (Restart=no), or a kill would be over before it is noticed.
 """
 
 from __future__ import annotations
@@ -12,12 +11,9 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from typing import Any
 
 from ...contracts import Gateway
-from ...errors import UsageError
-from . import is_unit_name
 
 OWN_UNIT = "brownout-broker"
 # ROOT is set on the gateways of a mock bench, whose setup script writes below that folder.
@@ -31,38 +27,25 @@ def find_plain_port(gateway: Gateway) -> int | None:
     return int(match[1]) if match else None
 
 
-def find_broker_unit(gateway: Gateway, rig_unit: str) -> str:
-    """Brownout's own service, or else the rig file's unit: earlier releases used the gateway's own mosquitto."""
-    return rig_unit if find_plain_port(gateway) is None else OWN_UNIT
-
-
 def guard_file(control: str) -> str:
     """Where a gateway notes what to undo if the host of the bench with this `control` dies."""
     return f".brownout/guard-{hashlib.sha256(control.encode()).hexdigest()[:16]}.json"
 
 
-def revival_commands(unit: str) -> list[Sequence[str]]:
+def revival_commands() -> list[Sequence[str]]:
     """The commands that bring a broker back, whether it was killed or suspended."""
-    return [["systemctl", *verb, "--", unit] for verb in (("kill", "-s", "SIGCONT"), ("reset-failed",), ("start",))]
+    return [["systemctl", *verb, "--", OWN_UNIT] for verb in (("kill", "-s", "SIGCONT"), ("reset-failed",), ("start",))]
 
 
 class BenchBroker:
     """Implements contracts.Broker."""
 
-    def __init__(self, gateway: Gateway, unit: str, *, prefers_own_unit: bool = False) -> None:
-        """prefers_own_unit: `unit` is only used if the gateway turns out not to have Brownout's own."""
+    def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
-        if not is_unit_name(unit):
-            raise UsageError(f"broker: {unit!r} is not a valid name for a systemd unit")
-        self._rig_unit, self._prefers_own_unit = unit, prefers_own_unit
         self.on_stall_change: Callable[[bool], None] = lambda _is_stalled: None
 
-    @cached_property
-    def _unit(self) -> str:
-        return find_broker_unit(self._gateway, self._rig_unit) if self._prefers_own_unit else self._rig_unit
-
     def _send_signal(self, signal: str) -> None:
-        self._gateway.run(["systemctl", "kill", "-s", signal, "--", self._unit])
+        self._gateway.run(["systemctl", "kill", "-s", signal, "--", OWN_UNIT])
 
     def kill(self) -> None:
         self._send_signal("SIGKILL")
@@ -77,12 +60,12 @@ class BenchBroker:
             self._send_signal("SIGCONT")
         elif not state["running"]:
             # systemd allows five starts in ten seconds, manual ones included, unless its counter is reset.
-            self._gateway.run(["systemctl", "reset-failed", "--", self._unit], check=False)
-            self._gateway.run(["systemctl", "start", "--", self._unit])
+            self._gateway.run(["systemctl", "reset-failed", "--", OWN_UNIT], check=False)
+            self._gateway.run(["systemctl", "start", "--", OWN_UNIT])
         self.on_stall_change(False)
 
     def state(self) -> dict[str, Any]:
-        output = self._gateway.run(["systemctl", "show", "-p", "MainPID", "--", self._unit]).stdout
+        output = self._gateway.run(["systemctl", "show", "-p", "MainPID", "--", OWN_UNIT]).stdout
         properties = dict(line.partition("=")[::2] for line in output.splitlines())
         pid = properties.get("MainPID", "0")
         process_state = ""

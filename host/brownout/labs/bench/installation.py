@@ -156,7 +156,7 @@ class BenchInstaller:
     def _start_broker(self) -> None:
         """An interrupted run may have left it stopped."""
         gateway = self._gateways[self._bench.broker.gateway]
-        BenchBroker(gateway, self._bench.broker.unit, prefers_own_unit=True).start()
+        BenchBroker(gateway).start()
 
 
 def _ignoring_failure(action: Callable[..., object], *args: object, **options: object) -> None:

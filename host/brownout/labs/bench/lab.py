@@ -43,7 +43,7 @@ from ..processor_time import read_mock_bench_starvation
 from ..virtual.switches import LabControlClient
 from . import SETUP_ADVICE, BenchSpec, require_gateway
 from .access_points import AccessPointControl, Station
-from .broker import BenchBroker, find_broker_unit, guard_file, revival_commands
+from .broker import OWN_UNIT, BenchBroker, guard_file, revival_commands
 from .devices import DeviceBroker, DeviceEvents, is_device_login_refused
 from .hub_discovery import open_wired_outlets
 from .jig import Jig, JigCable, JigStorage
@@ -92,7 +92,6 @@ class BenchLab(Lab):
     is_remote = ports_appear_late = restores_power_on_failure = was_already_running = True
     ledger: WearLedger
     device_events: DeviceEvents | None = None  # set while the proxy serves users' own firmware
-    device_proxy_problem = ""  # why it cannot
     _counts_syns = False
     _hub: SerialHub | None = None
 
@@ -199,7 +198,7 @@ class BenchLab(Lab):
             "boards": {name: {} for name in self._board_names()},
             "mqtt": {
                 "broker": "mosquitto",
-                "version": self.spec.broker.unit,
+                "version": OWN_UNIT,
                 "port": self.rig.broker.port,
                 "counts_syns": self._counts_syns,
             },
@@ -230,14 +229,10 @@ class BenchLab(Lab):
         self._choose_proxy(REPLICAS)
 
     def prepare_for_devices(self) -> None:
-        """Gives the boards' ports to the proxy for users' own firmware. Must come before `open_switches`.
-
-        A gateway that an earlier release has set up lacks that proxy, and still serves campaigns that do not need it.
-        """
+        """Gives the boards' ports to the proxy for users' own firmware. Must come before `open_switches`."""
         for board in self._board_names():
             if is_device_login_refused(self.broker_address(), self.spec.broker.ca, board, self._passwords[board]):
-                self.device_proxy_problem = f"the broker does not let {board} use topics of its own; {SETUP_ADVICE}"
-                return
+                raise RigError(f"the broker does not let {board} use topics of its own; {SETUP_ADVICE}")
         self._counts_syns = self._choose_proxy(DEVICES).get("counts_syns", False)
         spec = with_dead_peer_timeout(self.rig.gateways[self.spec.links.gateway])
         gateway = self._exit_stack.enter_context(closing(open_gateway(spec, self._guard)))
@@ -280,8 +275,7 @@ class BenchLab(Lab):
         gateway = self._gateways[links.gateway]
         result = gateway.run([links.control, "serve", subject], timeout_s=PROXY_TIMEOUT_S, check=False)
         if result.exit_code:
-            reason = "it is from an earlier release" if result.exit_code == UNKNOWN_COMMAND else result.stderr.strip()
-            raise RigError(f"the link proxy on gateway {gateway.name}: {reason}; {SETUP_ADVICE}")
+            raise RigError(f"the link proxy on gateway {gateway.name}: {result.stderr.strip()}; {SETUP_ADVICE}")
         settings: dict[str, Any] = json.loads(result.stdout)
         for board in self.rig.boards:
             is_installed = settings["ports"].get(board.name) == board.mqtt_port
@@ -339,8 +333,7 @@ class BenchLab(Lab):
 
     def undo_faults_if_host_dies(self, boards: Sequence[str]) -> None:
         """Makes the gateways switch these boards on and start the broker, if this process vanishes before `close`."""
-        unit = find_broker_unit(self._gateways[self.spec.broker.gateway], self.spec.broker.unit)
-        commands: dict[str, list[Sequence[str]]] = {self.spec.broker.gateway: revival_commands(unit)}
+        commands: dict[str, list[Sequence[str]]] = {self.spec.broker.gateway: revival_commands()}
         feeds = PowerFeed.for_boards(map(self.rig.board, boards)).values()
         for name, spec in self.spec.outlets.items():
             if numbers := [feed.outlet for feed in feeds if feed.switch == name]:
@@ -408,7 +401,7 @@ class BenchLab(Lab):
         links = self.spec.links
         link = BenchLink(self._gateways[links.gateway], links.control, links.lease_s, mechanisms, lease_holders)
         self._exit_stack.callback(link.close)
-        broker = BenchBroker(self._gateways[self.spec.broker.gateway], self.spec.broker.unit, prefers_own_unit=True)
+        broker = BenchBroker(self._gateways[self.spec.broker.gateway])
         broker.on_stall_change = self._note_planned_stall
         control = LabControlClient(self._gateways[links.gateway], links.control, PROXY_TIMEOUT_S)
         device_broker = DeviceBroker(broker, control)

@@ -108,18 +108,11 @@ def recording_shell(pid: str = "1234") -> Iterator[RecordingShell]:
 
 
 @FEW_EXAMPLES
-@given(unit=HOSTILE_TEXT, pid=st.one_of(st.just("1234"), HOSTILE_TEXT))
-@example(unit="*", pid="1234")
-@example(unit="-Hevil", pid="1234")
-@example(unit="mosquitto@b.service", pid="$(touch CANARY)")
-def test_systemctl_gets_one_unit_or_none(unit: str, pid: str) -> None:
-    """It takes patterns of units, and other hosts by an option: quoting for the shell is not enough."""
+@given(pid=st.one_of(st.just("1234"), HOSTILE_TEXT))
+@example(pid="$(touch CANARY)")
+def test_broker_commands_take_only_a_number_from_systemctl(pid: str) -> None:
     with recording_shell(pid) as shell:
-        try:
-            broker = BenchBroker(shell, unit)
-        except UsageError:
-            assert shell.executed_commands == []
-            return
+        broker, unit = BenchBroker(shell), "brownout-broker"
         broker.kill()
         broker.stall()
         broker.start()

@@ -124,12 +124,6 @@ class Outage:
         changes = first_stops or [change for change in self.changes if change.is_taken]
         return max((change.width_ms for change in changes), default=0.0)
 
-    def end_error_ms(self) -> float:
-        """How much earlier than it is dated the fault may have ended. A boot is dated by the board's own clock."""
-        returns = [change for change in self.changes if not change.is_taken]
-        started_boards = {change.board for change in returns if change.stops_or_starts_board}
-        return max((change.width_ms for change in returns if change.board not in started_boards), default=0.0)
-
     def power_return_error_ms(self) -> float:
         """How much earlier than it is dated a board may have got its power back, and so begun its boot."""
         returns = (change for change in self.changes if not change.is_taken and change.resource == "power")

@@ -26,7 +26,6 @@ from .clocks import (
     list_true_windows,
 )
 
-CAMPAIGN_CLOCK = "campaign"
 TIME_KEYS = ("at_s", "invoked_s", "finished_s", "healed_s")  # keys of verdict.json whose values are times
 # Unless clients' requests bound a board's clock, the quickest event of a boot is assumed to take no longer than this.
 MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from ....config.campaign.planner import Plan
 from ....config.campaign.shared_state import pick_for_board
 from ....config.campaign.under_test import TOPIC, UnderTest
 from ....config.rig.file import PlannedBoard, Rig
@@ -17,26 +16,11 @@ from ....labs.lab import ForeignBoards, LabSetup
 from ....labs.virtual import VirtualSpec
 
 PARTITION_KINDS = ("split", "one_way")
-PROXY_KINDS = frozenset(
-    ("broker_off", "broker_refuse", "broker_drop", "retained_command", "loss", "delay", *PARTITION_KINDS)
-)
 
 
 def runs_projects(rig: Rig) -> bool:
     """Whether its boards are virtual or simulated MicroPython boards, whose radios and clocks belong to the lab."""
     return rig.place.imports_firmware or (isinstance(rig.place, VirtualSpec) and rig.place.command is None)
-
-
-def needs_device_proxy(plan: Plan, bed: str, kinds_by_tc: Collection[str]) -> bool:
-    """Whether the plan has a fault of this proxy, or a topic that the access list for Brownout's firmware drops."""
-    under_test = plan.under_test
-    assert under_test is not None
-    checks = [check for board in plan.boards for check in under_test.health_checks(board.name).values()]
-    topics = [text for kind, text in checks if kind == TOPIC] + ([under_test.ask.topic] if under_test.ask else [])
-    topics += [sign.topic for sign in under_test.state_signs.values()] + [entry.topic for entry in under_test.inputs]
-    has_proxy_fault = any(fault.kind in PROXY_KINDS and fault.kind not in kinds_by_tc for fault in plan.faults)
-    has_proxy_fault |= any("way" in fault.parameters for fault in plan.faults)
-    return has_proxy_fault or any(topic and not topic.startswith(f"{bed}/") for topic in topics)
 
 
 def list_quiet_boards(under_test: UnderTest, boards: Sequence[str]) -> list[str]:

@@ -40,7 +40,7 @@ from ....labs.lab import Lab
 from ....labs.virtual.switches import ask_local_lab, drive_pin, fetch_link_events
 from ....labs.watched_rig import WatchedRig
 from .health import HealthCheckMixin, describe_project_boards
-from .lab_needs import PARTITION_KINDS, build_lab_setup, needs_device_proxy, runs_projects
+from .lab_needs import PARTITION_KINDS, build_lab_setup, runs_projects
 from .observer import BoardObserver
 from .page_visits import VISIT_COMMAND_TIMEOUT_S, start_visits
 from .requests import Publish, fill_placeholders
@@ -85,12 +85,6 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
     def _bring_up_boards(self) -> None:
         setup = build_lab_setup(self.under_test, self.directory / "lab", self.boards, self.seed, self.progress)
         lab = self.acquire_lab(setup)
-        if (
-            isinstance(lab, BenchLab)
-            and lab.device_proxy_problem
-            and needs_device_proxy(self._plan, self.rig.bed, lab.spec.links.by_tc)
-        ):
-            raise RigError(lab.device_proxy_problem)
         self.names = tuple(board.name for board in self.boards)
         power = self.power
         self._wrap_switches_with_observer()

@@ -217,8 +217,6 @@ def _poll_for(for_s: float, poll: Callable[[], None]) -> None:
 def _listen_at_bench(lab: BenchLab, capture: OutputCapture) -> Callable[[], None]:
     """Returns a function that collects what the boards have done at the bench's broker."""
     lab.prepare_for_devices()
-    if lab.device_proxy_problem:
-        raise RigError(lab.device_proxy_problem)
     return lambda: capture.on_link_events(lab.fetch_device_events())
 
 
