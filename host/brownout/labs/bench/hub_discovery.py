@@ -77,16 +77,18 @@ class RenumberedHub(Uhubctl):
 
     def __init__(self, find_location: Callable[[], str]) -> None:
         self.device, self._find_location = "", find_location
+        self._is_located = False
 
     def _build_uhubctl_commands(self, ports: Sequence[int], *action_args: str) -> list[list[str]]:
-        self.device = self.device or self._find_location()
+        if not self._is_located:
+            self.device, self._is_located = self._find_location(), True
         return super()._build_uhubctl_commands(ports, *action_args)
 
     def read(self, texts: Sequence[str], numbers: Sequence[int]) -> dict[int, bool]:
         try:
             return super().read(texts, numbers)
         except RigError:
-            self.device = ""
+            self._is_located = False
             raise
 
 
