@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from brownout.history.consoles import notices
-from brownout.history.passwords import PASSWORDS_KEY
+from brownout.history.stand_ins import PASSWORDS_KEY
 from brownout.on_gateway.mqtt_packets import PacketError, packet_bounds, parse_credentials
 from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
 from brownout.subjects.own_firmware.projects.chip_table import CHIPS

@@ -6,6 +6,7 @@ import time
 
 import pytest
 from all_commands import OUTAGE, write_inputs
+from brownout.history.stand_ins import STAND_IN
 from campaign_process import CampaignProcess
 from cli_runner import run_brownout
 from virtual_lab_helpers import start_lab
@@ -21,7 +22,7 @@ under_test = {{ works = {{ line = "print" }}, ask = {{ every_s = 0.2, text = "pr
 
 def kill_once_masked(campaign):
     """Returns all that the run has written, except for the state of its lab."""
-    shown = re.compile(rf"\*{{{len(PASSWORD)}}}|{PASSWORD}")
+    shown = re.compile(f"{STAND_IN.pattern}|{PASSWORD}")
     for name in ("serial/b1.log", "events.jsonl"):
         while not any(shown.search(path.read_text()) for path in campaign.runs_folder.glob(f"*/{name}")):
             assert campaign.process.poll() is None, campaign.process.communicate()
@@ -38,7 +39,7 @@ def test_killed_run_on_virtual_boards_has_no_password_of_the_project(tmp_path):
     with CampaignProcess(tmp_path, ENDLESS, "--rig", "virtual") as campaign:
         written = kill_once_masked(campaign)
     run_brownout("heal", folder=tmp_path)
-    assert b"joining with ***" in written and PASSWORD.encode() not in written
+    assert b"joining with XX" in written and PASSWORD.encode() not in written
 
 
 def test_killed_run_at_a_desk_has_no_password_of_the_rig_file(tmp_path):

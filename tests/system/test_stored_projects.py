@@ -12,6 +12,7 @@ import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.under_test import UnderTest
 from brownout.errors import UsageError
+from brownout.history.stand_ins import StandIns
 from brownout.history.stored_program import PROGRAM_ARCHIVE, read_stored_program
 from brownout.subjects.own_firmware.projects.project import load_project
 from brownout.subjects.own_firmware.projects.stored import ProjectCopy, unpack_if_changed
@@ -62,18 +63,18 @@ def test_copy_gives_each_role_the_same_board(tmp_path):
     under_test = UnderTest(works=("line", "x"), program=programs["b1"], programs=programs)
     originals = {board: load_project(Path(path)) for board, path in programs.items()}
     (tmp_path / "manifest.json").write_text(json.dumps({"opened_files": {"b1": [], "b2": []}}))
-    ProjectCopy(under_test).store(tmp_path, passwords=())
-    assert unpack_if_changed(under_test, tmp_path) == {}
+    ProjectCopy(under_test).store(tmp_path)
+    assert unpack_if_changed(under_test, tmp_path, StandIns()) == {}
 
     write_files(tmp_path, {"p/both.py": "edited = True"})
-    copies = unpack_if_changed(under_test, tmp_path)["programs"]
+    copies = unpack_if_changed(under_test, tmp_path, StandIns())["programs"]
     for board, original in originals.items():
         copy = load_project(Path(copies[board]))
         assert ([*copy.files.items()], copy.guess_board()) == ([*original.files.items()], original.guess_board())
 
     write_files(Path(copies["b1"]), {"boot.py": ""})
     with pytest.raises(UsageError, match="differs from the run's"):
-        unpack_if_changed(under_test, tmp_path)
+        unpack_if_changed(under_test, tmp_path, StandIns())
 
 
 @pytest.mark.parametrize("name", ["../main.py", "/main.py", "1\\..\\..\\main.py"])

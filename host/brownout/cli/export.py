@@ -9,6 +9,7 @@ import click
 
 from ..errors import UsageError
 from ..util.outputs import open_output, require_output
+from ..util.plurals import format_count
 from .common import PATH, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
 from .firmware import firmware_option, prepare_to_execute, recorded_firmware_source
 from .printing import echo_line, print_path
@@ -71,25 +72,31 @@ def export(
 @run_argument
 @click.option("--out", type=PATH, help="The archive to write; by default named after the run.")
 @click.option("--all-files", is_flag=True, help="Also include the run's files of your project that no board opened.")
-def bundle(run: Path, out: Path | None, all_files: bool = False) -> int:
+@click.option("--no-project", is_flag=True, help="Leave out your project, and the campaign's `files`.")
+def bundle(run: Path, out: Path | None, all_files: bool = False, no_project: bool = False) -> int:
     """Pack a RUN into one archive.
 
     Prints the archive's path. Once unpacked, the run can be checked wherever brownout is installed, and replayed if its
     boards recorded their inputs. If the run tested a program of yours with `brownout test`, that program is not
     included. Of a MicroPython project, the files that its boards have opened are included and listed, with a campaign
-    that runs them. Known passwords are masked, and links that lead out of the run are left out.
+    that runs them. Known secrets are replaced and counted, and links that lead out of the run are left out.
     """
     from ..output.export.bundle import SUFFIX, export
     from ..output.export.bundled_project import BundledProject, list_own_folders
+    from ..output.export.masked_run import open_masked_run
 
     path = require_output(out or Path(run.resolve().name + SUFFIX))
     if len(trials := list_own_folders(run)[1:]) == 1:  # A single kind of outage goes by its own name.
         run, path = trials[0], out or path.with_name(f"{trials[0].name}-{path.name}")
-    project = BundledProject(run, all_files=all_files)
-    print_path(export(run, path, project=project))
+    with open_masked_run(run) as masked_run:
+        project = BundledProject(masked_run, all_files=all_files, is_withheld=no_project)
+        print_path(export(run, path, project=project))
     if names := project.list_names():
         echo_line(f"included are these files of your project: {', '.join(names)}", err=True)
-    if names and not (project.knows_use or all_files):
+    if names or project.stand_ins:
+        count = format_count(len(project.stand_ins), "secret")
+        echo_line(f"{count} replaced; `secrets` in [under_test] names more, and --no-project omits the files", err=True)
+    if project.files and not (project.knows_use or all_files):
         echo_line("the run has not recorded which of them the boards opened, so none is left out", err=True)
     if project.left_out:
         echo_line(f"left out, since no board opened them (--all-files): {', '.join(project.left_out)}", err=True)

@@ -11,6 +11,7 @@ import click
 from ..errors import UsageError
 from ..util.outputs import require_output
 from .common import NEW_FILE, TimeParamType, bench_rig_option
+from .printing import MASK_KEY
 
 if TYPE_CHECKING:
     from ..config.rig.file import Rig
@@ -149,10 +150,9 @@ def outage(
     free TCP port. See docs/guides/emulators.md.
     """
     from ..config.rig.file import load_rig
-    from ..history.passwords import mask_while_recording
     from ..labs.virtual import VirtualSpec
-    from ..runner.known_passwords import list_rig_passwords
-    from ..subjects.own_firmware.projects.stored import list_project_passwords
+    from ..runner.rig_secrets import list_rig_secrets
+    from ..subjects.own_firmware.projects.stored import find_project_secrets
     from ..subjects.own_firmware.wizard.wizard import PatternOptions
     from . import new_outage_real, new_outage_virtual
     from .new_outage_steps import CampaignOptions, parse_rig_text
@@ -180,8 +180,10 @@ def outage(
         rig, rig_name = _find_rig(rig_name, places, broker, baud_rate)
 
     # What the boards print is shown to the user, and quoted in the campaign.
-    passwords = list_rig_passwords(rig) | list_project_passwords(trial.under_test)
-    with mask_while_recording(passwords):
+    stand_ins = find_project_secrets(trial.under_test).add(list_rig_secrets(rig))
+    options = replace(options, stand_ins=stand_ins)
+    click.get_current_context().meta[MASK_KEY] = stand_ins.mask
+    with stand_ins.mask_errors():
         if program is not None or (isinstance(rig.place, VirtualSpec) and rig.place.command is not None):
             new_outage_virtual.write_campaign(rig, board_count, trial, options, rig_text)
         else:

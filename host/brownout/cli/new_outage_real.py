@@ -58,7 +58,8 @@ def write_campaign(rig: Rig, rig_name: str | None, listen_s: float, options: Cam
 
     if rig_name is None:
         write_output(RIG_FILE, _format_rig_file(rig, fault_targets))
-    write_output(options.path, wizard.format_campaign_file(campaign, str(options.path), rig_name or str(RIG_FILE)))
+    text = wizard.format_without_secrets(campaign, str(options.path), rig_name or str(RIG_FILE), options.stand_ins)
+    write_output(options.path, text)
     _print_power_notes(rig, campaign.kinds, fault_targets)
     print_next_steps(fault_targets, options.path, rig_name)
 

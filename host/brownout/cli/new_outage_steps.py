@@ -5,11 +5,12 @@ from __future__ import annotations
 import shlex
 import sys
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from ..config.rig.file import Rig, parse_rig
 from ..config.rig.health_checks import RUNNING_SIGN
+from ..history.stand_ins import StandIns
 from ..subjects.own_firmware.lab.health import describe_unsupported_protocol
 from ..subjects.own_firmware.projects.imitated_links import (
     ESP_NOW,
@@ -42,6 +43,7 @@ class CampaignOptions:
     patterns: PatternOptions
     long_outage_s: float
     night: bool
+    stand_ins: StandIns = field(default_factory=StandIns)
 
 
 def interview_with_notes(observations: OutputCapture, given_patterns: PatternOptions) -> Interview:

@@ -93,7 +93,7 @@ def write_campaign(
         write_output(RIG_FILE, rig_text)
     rig_name = "sim" if can_simulate else rig.name if settings.program else rig.source
     campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, path.parent)
-    write_output(path, wizard.format_campaign_file(campaign, str(path), rig_name))
+    write_output(path, wizard.format_without_secrets(campaign, str(path), rig_name, options.stand_ins))
     print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
 
 

@@ -30,11 +30,13 @@ if TYPE_CHECKING:
     from .rich_output import EscapingConsole
 
 NOTE_LABEL = "note      "
+MASK_KEY = "brownout.mask"  # in the `meta` of a command that quotes boards: the function that masks their secrets
 
 
 def echo_line(text: object, *, err: bool = False, end: str = "\n", raw_prefix: str = "") -> None:
     """Prints one or more lines. err: use standard error, for progress and errors."""
-    line = escape_for_terminal(text)
+    context = click.get_current_context(silent=True)
+    line = escape_for_terminal(context.meta.get(MASK_KEY, str)(str(text)) if context else text)
     # A terminal would break a long note in the middle of a word. In a pipe it stays on one line, for grep.
     if err and line.startswith(NOTE_LABEL) and "\n" not in line and sys.stderr.isatty():
         width, indent = shutil.get_terminal_size().columns, " " * len(NOTE_LABEL)

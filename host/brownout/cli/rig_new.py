@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ..errors import RigError, UsageError
-from ..history.password_search import WIFI_PASSWORD_VARIABLE
+from ..history.secret_search import WIFI_PASSWORD_VARIABLE
 from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from .common import NEW_FILE, PATH, split_names

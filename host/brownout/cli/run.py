@@ -214,22 +214,19 @@ def report(run: Path, form: str) -> None:
 
     The HTML report has the verdict, its evidence and, for a campaign, the metrics (docs/concepts/report.md).
     """
-    from ..history.passwords import mask_text
-    from ..output.export.masked_run import list_unmasked_passwords
+    from ..output.export.masked_run import find_unmasked_secrets
     from ..output.report import write_report
     from ..output.report.formats import render_report
     from ..power_cuts.report import is_search_folder, render_search_report
 
-    is_search = is_search_folder(run)
+    is_search, stand_ins = is_search_folder(run), find_unmasked_secrets(run)
     if form == "html":
         path = Path(render_search_report(run, form)) if is_search else write_report(run)
-        if passwords := list_unmasked_passwords(run):
-            path.write_text(mask_text(path.read_text(encoding="utf-8"), passwords), encoding="utf-8")
+        path.write_bytes(stand_ins.mask(path.read_bytes(), path.name))
         print_path(path)
         return
     text = render_search_report(run, form) if is_search else render_report(run, form)
-    text = mask_text(text, list_unmasked_passwords(run))
-    for line in text.split("\n"):  # keep the :: of our annotations, but escape their contents
+    for line in stand_ins.mask(text).split("\n"):  # keep the :: of our annotations, but escape their contents
         annotation_prefix = "::" if form == "github" and line.startswith("::") else ""
         echo_line(line.removeprefix(annotation_prefix), raw_prefix=annotation_prefix)
 

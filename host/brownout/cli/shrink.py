@@ -218,9 +218,16 @@ class _ShrinkJob:
     def _save(self, campaign: Campaign, check: str) -> None:
         from ..config.campaign.file import CampaignPart
         from ..config.campaign.toml_format import format_campaign
+        from ..history.stand_ins import TABLE_SUFFIX, StandIns
 
         campaign = _restore_own_names(campaign, self._recorded_run.plan_json)
         campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, self._file.parent)
+        stand_ins = StandIns.read(self._recorded_run.folder or Path())
+        table = self._file.with_suffix(TABLE_SUFFIX)
+        table.unlink(missing_ok=True)
+        if (masked := stand_ins.mask(campaign)) != campaign:
+            stand_ins.save(table.parent, table.name)
+            campaign = masked
         for name, source in campaign.sources.items() if not self.is_written else ():
             write_text(self._file.parent / name, source)
         plan_json = self._recorded_run.plan_json

@@ -16,6 +16,7 @@ from ..config.faults.planned import PlannedFault
 from ..errors import UsageError
 from ..execution.base_session import BaseSession
 from ..execution.script.moments import has_trigger
+from ..history.stand_ins import StandIns
 from ..history.types import BoardEvent
 from ..subjects.own_firmware.lab.agreement_monitor import REACTION_NS
 from ..subjects.own_firmware.lab.outage_script import OutageScriptInjector
@@ -131,7 +132,8 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
 
     def describe_state(self, board: str) -> str:
         shown_text = f"shows {self.observe(board)}; " if self.testbed.under_test.state else ""
-        return f"{shown_text}last lines {self.injector.consoles.list_last_lines(board)}"
+        text = f"{shown_text}last lines {self.injector.consoles.list_last_lines(board)}"
+        return StandIns.read(self.record.path).mask(text, "text")
 
     def read_console(self, board: str, pattern: re.Pattern[str]) -> re.Match[str] | None:
         return self.injector.consoles.read_until(board, pattern)

@@ -19,6 +19,7 @@ from ..errors import UsageError
 from ..execution.base_session import BaseSession
 from ..execution.recording.rerun_command import CAMPAIGN_COPY
 from ..execution.run_record import FolderRecord
+from ..history.stand_ins import StandIns
 from ..labs.run_part import RunPart
 from ..util.atomic_write import write_text
 from ..util.toml_reader import TomlTable
@@ -89,7 +90,10 @@ class DrivenSession(BaseSession):
         self.plan = replace(self.plan, faults=tuple(script.faults), **common)
         self.adopt_requests()
         self.record.write_plan(self.plan.to_document())
-        write_text(self.record.path / CAMPAIGN_COPY, format_campaign(self.campaign, is_compact=True))
+        write_text(
+            self.record.path / CAMPAIGN_COPY,
+            format_campaign(StandIns.read(self.record.path).mask(self.campaign), is_compact=True),
+        )
 
     def adopt_requests(self) -> None:
         """Adds the script's requests to `campaign` and `plan`."""

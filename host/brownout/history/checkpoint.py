@@ -17,6 +17,7 @@ from typing import Any
 
 from ..util.atomic_write import write_text
 from . import integrity
+from .stand_ins import StandIns
 from .types import Gap
 
 RESUME_FOLDER = "resume"
@@ -45,7 +46,7 @@ def read_boot_id() -> str:
 
 def write_checkpoint(folder: Path, checkpoint: Checkpoint) -> None:
     """Unless the checkpoint says otherwise, it reaches the disk only after all that it describes."""
-    text = json.dumps(checkpoint, default=vars)
+    text = json.dumps(StandIns.read(folder).mask(checkpoint), default=vars)
     if checkpoint.unsynced_in_boot:  # a sync would hold up the run's other writes
         draft = folder / f"{CHECKPOINT}.draft"
         draft.write_text(text, encoding="utf-8")

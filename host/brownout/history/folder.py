@@ -3,7 +3,7 @@
 Operations, faults, events and gaps are appended line by line without buffering, except that events wait a few
 milliseconds (writer.py). Faults are synced to disk before they are applied, because healing after a crash reads them.
 At the end the events become `events.parquet`. In an interrupted run, a torn last line is dropped and listed in the
-manifest's `damage`. Must not judge anything, and must not alter the data that it is given.
+manifest's `damage`. Must not judge anything, and alters data only to mask secrets.
 
     manifest.json  plan.json  verdict.json      documents, replaced as a whole by rename
     faults.jsonl   history.jsonl   gaps.jsonl   appended
@@ -14,10 +14,11 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import asdict, replace
 from operator import attrgetter
 from pathlib import Path
@@ -33,7 +34,7 @@ from .gc_tuning import disable_gc
 from .in_progress import end_at_last_event, is_run_in_progress, read_progress
 from .integrity import EVENTS, FAULTS, GAPS, MANIFEST, OPERATIONS, PLAN, VERDICT, read_json_lines
 from .outliers import select_genuine_events
-from .passwords import PASSWORDS_KEY, mask_event, mask_record
+from .stand_ins import PASSWORDS_KEY, StandIns
 from .table_files import Connection
 from .types import BOOT_SERIES_GAP, MAX_UPTIME_MS, BoardEvent, FaultRecord, FaultStage, Gap, History, Operation, Outcome
 from .writer import EventWriter, encode_json
@@ -60,6 +61,7 @@ EVENT_COLUMNS = {
 VALID_TIME_SQL = f"now_ms BETWEEN 0 AND {MAX_UPTIME_MS}"
 HAS_NULL_SQL = " OR ".join(f"{name} IS NULL" for name in EVENT_COLUMNS)  # DuckDB reads an unfit value as NULL
 EVENT_BATCH_SIZE = 20_000
+MASKED_SUFFIXES = (".json", ".jsonl", ".toml", ".py", ".log", ".html")
 MAX_SORTED_BYTES = 32 << 20  # of events.jsonl; the table of a longer run keeps the order of arrival
 
 
@@ -129,19 +131,18 @@ def _create_unique_folder(parent_folder: Path, stem: str) -> Path:
 class RunFolder:
     """The folder of one run, while it is written. All methods may be called from any thread."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, path: Path, stand_ins: StandIns | None = None) -> None:
+        self.path, self.stand_ins = path, stand_ins or StandIns.read(path)
         self._index_lock = threading.Lock()
         self._operations_file = _JsonLinesAppender(path / OPERATIONS)
         self._faults_file = _JsonLinesAppender(path / FAULTS)
         events_file = _JsonLinesAppender(path / EVENTS_LIVE)
-        self._event_writer = EventWriter(events_file.write)
+        self._event_writer = EventWriter(lambda lines: events_file.write(self._mask_events(lines)))
         self._gaps_file = _JsonLinesAppender(path / GAPS)
         self._files = (self._operations_file, self._faults_file, self._gaps_file, events_file)
         # For each operation that has not ended: its index, and the time in its first line.
         self._open_operations: dict[tuple[int, int], tuple[int, int]] = {}
         self.operation_count = 0
-        self.passwords: set[str] = set()  # those that it learns late are masked when the run is finished
         self._other_error: OSError | None = None
 
     @classmethod
@@ -164,11 +165,11 @@ class RunFolder:
     def write_json(self, name: str, document: Mapping[str, Any]) -> Path:
         """Replaces one JSON document atomically: a reader sees either the old or the new one."""
         path = self.path / name
-        write_text(path, json.dumps(document, indent=1, ensure_ascii=False) + "\n")
+        write_text(path, json.dumps(self.stand_ins.mask(document), indent=1, ensure_ascii=False) + "\n")
         return path
 
     def write_manifest(self, manifest: Mapping[str, Any]) -> Path:
-        self.passwords.update(manifest.get(PASSWORDS_KEY, ()))
+        self._learn_secrets(manifest)
         return self.write_json(MANIFEST, {key: value for key, value in manifest.items() if key != PASSWORDS_KEY})
 
     def write_plan(self, plan: Mapping[str, Any]) -> Path:
@@ -227,7 +228,7 @@ class RunFolder:
 
     def append_fault(self, record: FaultRecord, *, sync: bool = True) -> None:
         """Records one stage of a fault. sync: also on the disk, since a crash of the host could leave it in place."""
-        self._faults_file.append([asdict(record)])
+        self._faults_file.append([self.stand_ins.mask(asdict(record))])
         if sync:
             self._faults_file.sync()
 
@@ -238,7 +239,7 @@ class RunFolder:
 
     def append_events(self, events: Sequence[BoardEvent]) -> None:
         """Appends a batch of decoded events. Duplicates are allowed, since readers drop them."""
-        self._event_writer.append(list(map(mask_event, events)) if self.passwords else events)
+        self._event_writer.append(events)
 
     def flush(self) -> None:
         """Waits until all appended events have been passed to the operating system."""
@@ -265,8 +266,8 @@ class RunFolder:
             self.append_gap(gap)
         self.close()
         self.confirm()
-        self.passwords.update(manifest.get(PASSWORDS_KEY, ()))
-        mask_record(self.path / EVENTS_LIVE, list(self.path.glob("serial/*.log")), self.passwords)
+        self._learn_secrets(manifest)
+        self._mask_files()
         damage = convert_events_to_parquet(self.path, manifest.get("began_ns"))
         integrity_fields: dict[str, Any] = {}
         if manifest.get("finished"):
@@ -276,6 +277,42 @@ class RunFolder:
             }
         damage_fields = {"damage": [*manifest.get("damage", ()), *damage]} if damage else {}
         self.write_manifest({**manifest, **integrity_fields, **damage_fields})
+
+    def _learn_secrets(self, manifest: Mapping[str, Any]) -> None:
+        """Boards may log in with a password that no file states, also in the run's trials."""
+        places = dict.fromkeys(manifest.get(PASSWORDS_KEY, ()), "login")
+        for trial in manifest.get(TRIALS_KEY, ()):
+            places |= StandIns.read(self.path / trial["folder"]).places
+        if places:
+            self.stand_ins.add(places).save(self.path)
+
+    def _mask_files(self) -> None:
+        """Masks what was written before a secret was known, or by other programs. Nobody may be writing."""
+        paths = [*self.path.glob("*"), *self.path.glob("serial/*")] if self.stand_ins.places else []
+        for path in (path for path in paths if path.suffix in MASKED_SUFFIXES and path.is_file()):
+            with path.open("rb") as file:
+                if not any(map(self.stand_ins.hint.search, file)):
+                    continue
+            with replace_atomically(path) as draft, path.open("rb") as file, draft.open("wb") as masked_file:
+                parts = [file.read()] if path.suffix == ".json" else file
+                masked_file.writelines(self._mask_part(part, path.name) for part in parts)
+
+    def _mask_events(self, lines: bytes) -> bytes:
+        if not (self.stand_ins.places and self.stand_ins.hint.search(lines)):
+            return lines
+        return b"".join(self._mask_part(line, EVENTS_LIVE) for line in lines.splitlines(keepends=True))
+
+    def _mask_part(self, data: bytes, name: str) -> bytes:
+        """Takes a JSON document, or a line of any other file."""
+        mask = self.stand_ins.mask
+        if not self.stand_ins.hint.search(data):
+            return data
+        with suppress(ValueError):  # The last line of a killed run may be torn.
+            if name.endswith((".json", ".jsonl")):
+                return encode_json(mask(json.loads(data))).encode() + b"\n"
+        # A log's line begins with its time, and the words of a campaign were masked before it was formatted.
+        start = time_match.end() if (time_match := re.match(rb"\d+\.\d{6} ", data)) else 0
+        return data[:start] + mask(data[start:], "name" if name.endswith(".toml") else name)
 
     def close(self) -> None:
         """Closes the files. Everything that was appended remains readable."""
@@ -329,6 +366,11 @@ def load_history(
         manifest = {**manifest, "crashes": [_crash_to_json(event) for event in events if event.kind == "crash"]}
     history = History(operations, events, faults, gaps, manifest, plan)
     return split_off_examination(end_at_last_event(history) if is_in_progress and kinds is None else history)
+
+
+def load_unmasked_history(folder: Path) -> History:
+    """The history with its secrets, as far as this user can put them back. It is for judging, not for showing."""
+    return StandIns.read(folder).restore(load_history(folder))
 
 
 def read_manifest_and_plan(folder: Path) -> tuple[dict[str, Any], dict[str, Any]]:

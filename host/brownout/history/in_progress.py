@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, BinaryIO
 
 from ..util.operating_system import IS_WINDOWS
+from .stand_ins import StandIns
 from .types import IN_PROGRESS_KEY, Gap, History, Operation
 
 # These two exist only while the run goes on.
@@ -34,7 +35,7 @@ class RunProgress:
 def write_progress(folder: Path, progress: RunProgress) -> None:
     """Does not sync the file, which would hold up the other writes every second."""
     draft = folder / f".{PROGRESS}"
-    draft.write_text(json.dumps(progress, default=vars), encoding="utf-8")
+    draft.write_text(json.dumps(StandIns.read(folder).mask(progress), default=vars), encoding="utf-8")
     draft.replace(folder / PROGRESS)
 
 

@@ -148,6 +148,10 @@ def undo_closing(folder: Path) -> None:
     """Removes what was written when the run was closed and judged, and turns its events into lines again."""
     for name in (VERDICT, REPORT, CAUSES_FILE, GAPS, NEWS, PROGRESS):
         (folder / name).unlink(missing_ok=True)
+    convert_events_to_lines(folder)
+
+
+def convert_events_to_lines(folder: Path) -> None:
     if not (folder / EVENTS).exists():
         return
     table = table_files.read_parquet_sql(folder / EVENTS)

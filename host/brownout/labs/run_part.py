@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from pathlib import Path
 
 from ..config.campaign.file import Campaign
@@ -12,11 +12,12 @@ from ..config.rig.file import Rig
 from ..contracts import Progress
 from ..execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ..execution.session import RunSession
+from ..history.stand_ins import StandIns
 from ..protocols.registry import custom_protocols
 from ..subject_table import SubjectPart
 from .kinds import RunSetup, lab_kind_for
 
-StoreProgram = Callable[[Path, Collection[str]], None]  # takes the run's folder, and the passwords to mask
+StoreProgram = Callable[[Path], None]  # takes the run's folder
 
 
 class RunPart(SubjectPart):
@@ -32,9 +33,9 @@ class RunPart(SubjectPart):
         """The class that carries out the run. run_campaign: `runner.run`, for a run that consists of further runs."""
         return RunSession
 
-    def list_passwords(self) -> set[str]:
+    def find_secrets(self) -> StandIns:
         """Those that the user's files state. The run keeps them out of its folder."""
-        return set()
+        return StandIns()
 
     def copy_program(self, rig: Rig) -> StoreProgram | None:
         """If the plan has only a path for what the boards will run, reads that, and returns how to store it."""

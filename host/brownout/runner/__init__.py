@@ -27,17 +27,16 @@ from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
 from ..history.documents import read_manifest
 from ..history.folder import RunFolder
-from ..history.passwords import mask_while_recording
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
 from . import resuming
 from .healing import heal_killed_runs
 from .identity import describe_identity
 from .judging import RunInterrupted, RunResult, check_and_write_report, judge_and_report, judge_if_broken_off
-from .known_passwords import list_known_passwords
 from .last_run import IDENTITY_KEY, LastRun, find_last_run
 from .planning import PlannedRun, RunRequest, plan_run
 from .repeating import repeat_run
+from .rig_secrets import list_rig_secrets
 
 if TYPE_CHECKING:
     from ..labs.simulated.network import NetworkNoise
@@ -151,7 +150,7 @@ def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
             _run_session(session, record, judging)
         finally:
             if store_program is not None:
-                store_program(folder.path, folder.passwords)
+                store_program(folder.path)
                 stored_code.remember_code(stored_code.list_planned_code(folder.path))
         stored_code.remember_code(stored_code.list_recorded_firmware(folder.path))
 
@@ -199,7 +198,8 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
     If the run breaks off and can be resumed, the error says how.
     """
     use, awaits_resume = planned.rig.use, planned.request.resume and not resuming.is_script(planned.plan)
-    folder.passwords |= list_known_passwords(planned)
+    stand_ins, names = planned.subject.find_secrets(), f"{folder.path.absolute()} {planned.plan.boards}"
+    folder.stand_ins.add(stand_ins.places, stand_ins.names).add(list_rig_secrets(planned.rig), names)
     record = FolderRecord(
         folder,
         has_lasting_faults=use is not None or not planned.rig.place.creates_boards,
@@ -213,8 +213,9 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
         with (
             resuming.hold_folder(folder.path) if use is not None else nullcontext(),
             _report_disk_error(folder.path),
-            mask_while_recording(folder.passwords),
+            folder.stand_ins.mask_errors(),
         ):
+            folder.stand_ins.save(folder.path)
             yield record
     except (RigError, KeyboardInterrupt) as error:
         is_own_use = planned.request.rig.use is None

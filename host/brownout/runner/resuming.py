@@ -24,6 +24,7 @@ from ..history.documents import read_manifest, read_plan
 from ..history.folder import MANIFEST, PLAN
 from ..history.in_progress import is_run_closed, is_run_in_progress
 from ..history.integrity import OPERATIONS
+from ..history.stand_ins import StandIns
 from ..subject_table import FOLDER_BY_TABLE
 from ..util.plurals import format_count, inflect
 from .identity import list_changed_choices, list_edited_code, list_plan_changes
@@ -106,7 +107,7 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
         note = f"the run goes on by its stored plan, from which today's differs in {', '.join(changed_parts)}"
         request.progress(note, 1, 1)
     _require_known_code(planned.plan, folder)
-    stored_plan = parse_plan(read_plan(folder))
+    stored_plan = parse_plan(StandIns.read(folder).restore(read_plan(folder)))
     if "boards" in changed_parts:
         stored_names = {board.name for board in stored_plan.boards}
         if missing := sorted(stored_names.difference(board.name for board in rig.boards)):

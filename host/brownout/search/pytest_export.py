@@ -14,6 +14,7 @@ from pathlib import Path
 
 from ..config.campaign.toml_format import format_campaign
 from ..config.rig.file import load_rig
+from ..history.stand_ins import StandIns
 from ..shrinking.explicit import read_failed_run
 from ..util.outputs import require_output, write_output
 from .regression import regression_seeds
@@ -64,9 +65,11 @@ def export(
     progress: Callable[[str, dict[str, int]], None] = lambda _step, _size: None,
 ) -> Path:
     """Writes the test to `out` or ./test_<campaign>_<check>.py, and returns its path. UsageError: nothing to test."""
-    recorded_run = read_failed_run(run)
+    recorded_run, stand_ins = read_failed_run(run), StandIns.read(run)
+    recorded_run = replace(recorded_run, plan_json=stand_ins.restore(recorded_run.plan_json))
     require_output(out or Path("test_of_a_run.py"))
     shrink_result = shrink_run(recorded_run, load_rig("sim"), check=check, time_limit_s=time_limit_s, progress=progress)
+    shrink_result = stand_ins.mask(shrink_result)
     seed = int(recorded_run.plan_json["seed"])
     name = re.sub(r"\W+", "_", f"{recorded_run.plan_json['campaign']}_{shrink_result.check}")
     path = out or Path(f"test_{name}.py")
@@ -78,7 +81,7 @@ def _render_test_source(
     run: Path, path: Path, name: str, seed: int, shrink_result: ShrinkResult, manifest: object
 ) -> str:
     boards = manifest.get("boards", []) if isinstance(manifest, dict) else []
-    firmware = boards[0]["firmware"] if boards else "of that run"
+    firmware = (boards[0].get("firmware") if boards else None) or "of that run"
     minimal_campaign, program = shrink_result.campaign, shrink_result.campaign.program
     if program is not None:
         minimal_campaign = replace(minimal_campaign, program=replace(program, folder="FOLDER"))

@@ -1,50 +1,27 @@
 """Marked secrets are planted in a project, and looked for in all that any command makes of its run."""
 
-import gzip
-import io
-import random
+import re
 import stat
-import string
 import tarfile
-import zipfile
+import tomllib
 from pathlib import Path
 
 import click
-import duckdb
 import pytest
+import secret_marks
 from all_commands import build_arguments, find_parameter, list_commands, make_run, write_inputs
 from brownout.cli import main
 from brownout.history.folder import load_history
-from brownout.history.password_search import find_passwords
-from brownout.history.passwords import is_masked_copy, mask_line, mask_project_file, mask_while_recording
+from brownout.history.stand_ins import STAND_IN, StandIns
 from brownout.history.stored_program import read_stored_program
-from brownout.subjects.own_firmware.lab.console_pattern import ConsolePattern
 from cli_runner import run_brownout
 
 MARK = "MARKED"
 ENDLESS = {"serve"}  # it sends only what is in the run's folder, which is searched
 
 
-def unpack(name, data, scratch):
-    """Yields the name and contents of this file, and of all that is packed in it."""
-    yield name, data
-    if name.endswith(".tar.gz"):
-        with tarfile.open(fileobj=io.BytesIO(data)) as archive:
-            for member in archive:
-                yield from unpack(f"{name}/{member.name}", archive.extractfile(member).read(), scratch)
-    elif name.endswith(".gz"):
-        yield name, gzip.decompress(data)
-    elif name.endswith(".zip"):
-        with zipfile.ZipFile(io.BytesIO(data)) as archive:
-            yield from ((f"{name}/{member}", archive.read(member)) for member in archive.namelist())
-    elif name.endswith(".parquet"):
-        scratch.write_bytes(data)
-        yield name, repr(duckdb.read_parquet(str(scratch)).fetchall()).encode()
-
-
 def find_marks(paths, scratch):
-    files = (file for path in paths for file in unpack(str(path), path.read_bytes(), scratch))
-    return [name for name, data in files if MARK.encode() in data]
+    return secret_marks.find_marks(paths, scratch, [MARK])
 
 
 def add_tokens(project):
@@ -81,7 +58,7 @@ def test_no_command_passes_on_a_secret(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(folder)
     assert {Path(name).name for name in read_stored_program(run)} == {"main.py", "secrets.py", "greeting.txt"}
     assert stat.S_IMODE((run / "program.zip").stat().st_mode) == 0o600
-    assert any("joining with ***********" in log.read_text() for log in run.rglob("b1.log"))
+    assert any(re.search(f"joining with {STAND_IN.pattern}", log.read_text()) for log in run.rglob("b1.log"))
 
     for arguments in list_calls(run):
         assert main(arguments) != 70, arguments
@@ -104,6 +81,47 @@ def test_new_outage_shows_and_writes_no_secret(tmp_path):
     )
     assert "alive at" in shown.stdout + shown.stderr
     assert MARK not in shown.stdout + shown.stderr + (tmp_path / "outage.toml").read_text()
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("line", "works"), [("'greenhouse alive'", "^greenhouse alive"), ("'alive with', TOKEN", "^alive with .+")]
+)
+def test_new_outage_writes_a_pattern_that_the_program_matches(line, works, tmp_path):
+    (tmp_path / "app").mkdir()
+    secrets = f"PASSWORD, TOKEN = 'greenhouse', '{MARK}7x'\n"
+    (tmp_path / "app/main.py").write_text(f"import time\n{secrets}while True:\n    print({line})\n    time.sleep(1)\n")
+    run_brownout("new", "outage", "--program", "app", "--board", "esp32", folder=tmp_path, code=0, stdin_text="")
+    assert tomllib.loads((tmp_path / "outage.toml").read_text())["under_test"]["works"] == {"line": works}
+
+
+CRASHING_PROGRAM = """
+import os, time
+PASSWORD = "MARKED-wifi"
+print("joining with", PASSWORD)
+if "used" in os.listdir():
+    raise ValueError("refused " + PASSWORD)
+open("used", "w").close()
+while True:
+    print("sensor alive")
+    time.sleep(1)
+"""
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.long
+@pytest.mark.parametrize("command", ["run --seed 1", "explore --seeds 1-2 --jobs 1", "sweep --seeds 1-2 --jobs 1"])
+@pytest.mark.parametrize("condition", ['"used" in os.listdir()', "True"])
+def test_crash_that_quotes_a_secret_is_masked_in_runs_and_searches(command, condition, tmp_path):
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app/main.py").write_text(CRASHING_PROGRAM.replace('"used" in os.listdir()', condition))
+    (tmp_path / "wordy.toml").write_text(WORDY_CAMPAIGN)
+    result = run_brownout(*command.split(), "wordy.toml", "--rig", "sim", folder=tmp_path)
+    assert result.returncode not in (0, 2, 70), result.stderr
+    assert MARK not in result.stdout + result.stderr
+    written = [path for path in tmp_path.rglob("*") if path.parent.name != "app"]
+    assert find_marks(written, tmp_path / "scratch") == []
 
 
 WORDY_PROGRAM = """
@@ -143,13 +161,6 @@ def test_password_that_is_a_word_of_a_pattern_hides_no_line_from_it(word, tmp_pa
     assert find_marks((path for path in run.rglob("*") if path.is_file()), tmp_path / "scratch") == []
 
 
-@pytest.mark.parametrize("pattern", [r"shows (?P<value>\w+)", r"-(?P<value>\d+)$"])
-def test_pattern_takes_no_part_of_a_password(pattern):
-    """A part would not be recognised, and so would be stored as it is."""
-    with mask_while_recording({f"{MARK}-0123456789"}):
-        assert ConsolePattern(pattern).search(mask_line(f"heater shows {MARK}-0123456789")) is None
-
-
 @pytest.mark.rest
 def test_bundle_has_no_passwords_of_a_killed_run_and_follows_no_link(tmp_path, monkeypatch):
     write_inputs(tmp_path)
@@ -165,25 +176,12 @@ def test_bundle_has_no_passwords_of_a_killed_run_and_follows_no_link(tmp_path, m
     assert find_marks([Path("run.tar.gz")], tmp_path / "scratch") == []
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_masked_module_runs_and_counts_as_unchanged(seed):
-    rng = random.Random(seed)
-    password = "".join(rng.choices(string.ascii_letters + string.punctuation + " é", k=rng.randint(8, 30)))
-    source = f"KEY = {password!r}\nAREA = 2 * 3\n".encode()
-    masked = mask_project_file("secrets.py", source, [password])
-    names = {}
-    exec(masked, names)
-    assert set(names["KEY"]) == {"*"}
-    assert is_masked_copy(masked, source)
-    assert not is_masked_copy(masked, source.replace(b"2 * 3", b"2 + 3"))
-
-
 @pytest.mark.needs("micropython")
 @pytest.mark.long
 def test_outputs_mask_what_an_earlier_release_has_kept(tmp_path, monkeypatch, capsys):
     write_inputs(tmp_path, password=f"{MARK}-wifi")
     with monkeypatch.context() as earlier_release:
-        earlier_release.setattr("brownout.history.passwords._list_spellings", lambda _passwords: [])
+        earlier_release.setattr(StandIns, "add", lambda self, *_arguments: self)
         run = make_run(tmp_path, "sensor.toml")
     monkeypatch.chdir(tmp_path)
     files = [path for path in run.rglob("*") if path.is_file()]
@@ -206,27 +204,3 @@ def test_outputs_mask_what_an_earlier_release_has_kept(tmp_path, monkeypatch, ca
     assert {".csv", ".parquet", ".json"} <= {path.suffix for path in outputs}
     assert find_marks(outputs, tmp_path / "scratch") == []
     assert MARK not in "".join(capsys.readouterr())
-
-
-@pytest.mark.parametrize(
-    ("name", "text"),
-    [
-        ("secrets.py", "TOKEN = {!r}"),
-        ("secrets.py", "secrets = {{'ssid': 'attic-net', 'aio_key': {!r}}}"),
-        ("lib/config.py", "WIFI_PASS: str = const({!r})\nKEY = 'temperature'\nPASSWORD_FILE = 'wifi.txt'"),
-        ("main.py", "config['wifi_pw'] = {!r}\ntoken = 'NUMBER'\ncompass = 'north-east'\npassword = entered"),
-        ("main.py", "radio.connect('attic-net', {!r})\nlink.connect(('broker', 1883))"),
-        ("main.py", "MQTTClient('sensor', user='someone', password=b{!r})"),
-        ("config.json", '{{"apiKey": "{}", "key": "counter", "password": "password"}}'),
-        (".env", "SSID=attic-net\r\nexport API_TOKEN={}\r\n"),
-        (".env", "DATABASE_URL=postgres://me:{}@localhost/x\nHOME_URL=http://hub:8123/a@b"),
-        ("main.py", "URL = 'mqtt://:{}@hub'\nOTHER = f'mqtt://{{user}}:{{entered}}@hub'"),
-        ("main.py", "URL = 'mqtt://me:{}@hub'\nTRIAL = 'mqtt://sensor:sensor@hub'"),
-        ("device.key", "-----BEGIN EC PRIVATE KEY-----\n{}\n-----END EC PRIVATE KEY-----"),
-    ],
-)
-def test_passwords_are_found_and_ordinary_settings_are_not(name, text):
-    password = "".join(random.Random(text).choices(string.ascii_letters, k=10))
-    contents = text.format(password).encode()
-    assert find_passwords({name: contents}) == {password}
-    assert mask_project_file(name, contents, {password}) == contents.replace(password.encode(), b"*" * 10)

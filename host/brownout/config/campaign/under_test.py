@@ -152,6 +152,7 @@ class UnderTest:
     calls_every_s: Mapping[str, float] = field(default_factory=dict)
     web_answer: str = ""
     suggested_topics: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -160,7 +161,7 @@ class UnderTest:
         boards = {name: BoardOverrides.from_json(overrides) for name, overrides in document.get("boards", {}).items()}
         records: dict[str, Any] = {key: StateSign.from_json(document[key]) for key in KEYS_BY_SIGN if document.get(key)}
         records["inputs"] = tuple(map(BoardInput.from_json, document.get("inputs", ())))
-        records |= {key: tuple(document.get(key, ())) for key in ("own_networks", "suggested_topics")}
+        records |= {key: tuple(document.get(key, ())) for key in ("own_networks", "suggested_topics", "secrets")}
         records["ask"] = None if ask is None else PeriodicRequest(**ask)
         return cls(**{**document, **health_checks, **records, "boards": boards})
 
@@ -353,6 +354,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "files": Key(TABLE, "extra files for each virtual MicroPython board, as pairs of file name and contents. In the"
                  " contents, `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address."
                  " Contents that differ are a table by board, like `program`", None),
+    "secrets": Key(TEXTS, "further [secrets](../concepts/security.md#keys-and-passwords): each is the name of a setting"
+                   " in `program` or `files`, or of an environment variable, or else the secret itself", None),
     "certificate": Key(PEM_FILE,
         "a certificate (PEM) that makes the broker that Brownout starts use TLS; not allowed on a bench, which has its"
         " own broker", None),

@@ -23,6 +23,7 @@ from ...config.campaign.toml_format import format_campaign
 from ...config.rig.file import Rig, load_rig
 from ...errors import RigError, UsageError
 from ...history.documents import read_manifest, read_plan
+from ...history.stand_ins import StandIns
 from ...util import resources
 from ...util.atomic_write import write_text
 from . import firmware
@@ -96,6 +97,7 @@ def _is_as_in_file(campaign: Campaign, name: str) -> bool:
 def keep_campaign(campaign: Campaign, folder: Path) -> None:
     """Writes the campaign into the run's folder, unless it is there."""
     if not (folder / CAMPAIGN_COPY).exists():
+        campaign = StandIns.read(folder).mask(campaign)
         for name, text in {CAMPAIGN_COPY: format_campaign(campaign), **campaign.sources}.items():
             write_text(folder / name, text)
 

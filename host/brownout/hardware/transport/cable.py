@@ -23,7 +23,7 @@ from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, en
 
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
-from ...history.passwords import mask_line
+from ...history.stand_ins import StandIns
 from ...util.serial_path import control_line_states
 from .bridge import BoardBridge
 from .outbox import Outbox
@@ -352,7 +352,7 @@ class Cable:
         self.end_line()
 
     def _emit_lines(self, lines: list[str]) -> None:
-        for line in map(mask_line, lines):
+        for line in lines:
             self._write_log(line)
             if self.on_line is not None:
                 self.on_line(self.board, line)
@@ -364,7 +364,8 @@ class Cable:
         if self._log_file is None:
             self.log_path.parent.mkdir(parents=True, exist_ok=True)
             self._log_file = self.log_path.open("a", encoding="utf-8", buffering=1)
-        self._log_file.write(f"{self.clock() / 1e9:.6f} {text}\n")
+            self._stand_ins = StandIns.read(self.log_path.parent.parent)
+        self._log_file.write(f"{self.clock() / 1e9:.6f} {self._stand_ins.mask(text, 'text')}\n")
 
     # To the board.
 

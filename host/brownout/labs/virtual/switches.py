@@ -30,7 +30,7 @@ from ...config.rig.boards import GatewaySpec
 from ...contracts import Gateway, LinkCount, PowerState, Reading, Switches
 from ...errors import RigError
 from ...hardware.gateway.connection import open_gateway
-from ...history.passwords import PASSWORDS_KEY
+from ...history.stand_ins import PASSWORDS_KEY
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import are_all_resets
 from ...protocols.registry import PROTOCOLS, custom_protocols, protocol_module

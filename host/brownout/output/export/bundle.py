@@ -24,12 +24,12 @@ from ...execution.recording.rerun_command import CAMPAIGN_COPY
 from ...history import integrity
 from ...history.checkpoint import RESUME_FOLDER
 from ...history.documents import read_manifest, read_plan
-from ...history.folder import FAULTS, MANIFEST, REPORT, TRIALS_FOLDER, VERDICT
+from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_FOLDER, VERDICT
+from ...history.stand_ins import TABLE_FILE
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...history.upgrade import RECORDED_RIG_FILE_KEY
 from ...util.outputs import open_output
 from .bundled_project import PROJECT_FOLDER, BundledProject, is_inside, list_own_folders
-from .stored_passwords import mask_run_file, select_shown_passwords
 
 SUFFIX = ".tar.gz"
 README_TEMPLATE = """The run {run}, of brownout. In the folder where you have unpacked it:
@@ -48,13 +48,13 @@ FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT)  # only these files and t
 
 def export(run_folder: Path, output_path: Path, *, project: BundledProject | None = None) -> Path:
     """project: what to include of a user's project; by default the files that it has used."""
-    folders = list_own_folders(run_folder)
+    project = project or BundledProject(run_folder, all_files=False)
+    folders = list_own_folders(project.run)
     for folder in folders:
         names = (*integrity.RECORD_FILES, integrity.FLIGHT_BOARDS, integrity.FLIGHT_TAP, integrity.FLIGHT_FIRMWARE)
         integrity.verify_checksums(folder, read_manifest(folder), names)
     if run_folder.resolve() in output_path.resolve().parents:
         raise UsageError(f"--out {output_path}: inside the run itself; choose a path outside {run_folder}")
-    project = project or BundledProject(run_folder, all_files=False)
     run_name = run_folder.resolve().name
     with (
         open_output(output_path) as draft,
@@ -63,9 +63,12 @@ def export(run_folder: Path, output_path: Path, *, project: BundledProject | Non
         tarfile.open(fileobj=gzip_file, mode="w", format=tarfile.PAX_FORMAT) as archive,
     ):
         _add_archive_member(archive, f"{run_name}/README.txt", _format_readme(folders, project).encode())
-        for path, data in iter_bundled_files(run_folder, project):
-            _add_archive_member(archive, f"{run_name}/{path.relative_to(run_folder).as_posix()}", data, path)
+        for folder in folders:
+            for path, data in _iter_files(folder, project, run_folder / folder.relative_to(project.run)):
+                project.note_stand_ins(data)
+                _add_archive_member(archive, f"{run_name}/{path.relative_to(project.run).as_posix()}", data, path)
         for name, data in project.files.items():
+            project.note_stand_ins(data)
             _add_archive_member(archive, f"{run_name}/{PROJECT_FOLDER}/{name}", data, run_folder / PROGRAM_ARCHIVE)
     return output_path
 
@@ -83,41 +86,40 @@ def _format_readme(folders: Sequence[Path], project: BundledProject) -> str:
     return text + PROJECT_README_TEMPLATE.format(run=run_name, campaign=campaign, rung=rung, seed=seed)
 
 
-def iter_bundled_files(run_folder: Path, project: BundledProject) -> Iterator[tuple[Path, bytes]]:
-    """The files of a run and of its trials, as the bundle has them."""
-    for folder in list_own_folders(run_folder):
-        yield from _iter_files(folder, project, len(folder.relative_to(run_folder).parts))
-
-
-def _iter_files(folder: Path, project: BundledProject, depth: int) -> Iterator[tuple[Path, bytes]]:
-    """The files of one run as the bundle has them, without those of its trials. depth: of a trial's folder."""
+def _iter_files(folder: Path, project: BundledProject, original: Path) -> Iterator[tuple[Path, bytes]]:
+    """The files of one run as the bundle has them, without those of its trials. original: before it was masked."""
     manifest = read_manifest(folder)
-    folder_pattern, checksums = _local_folder_pattern(folder, manifest), manifest.get(integrity.CHECKSUMS_KEY, {})
+    folder_pattern, checksums = _local_folder_pattern(original, manifest), manifest.get(integrity.CHECKSUMS_KEY, {})
     # The first two hold passwords. The bundle has its own of the others.
     skipped_names = {
         "lab",
         RESUME_FOLDER,
         TRIALS_FOLDER,
         "README.txt",
-        *([UNPACKED_FOLDER, PROJECT_FOLDER] if project.files else []),
+        *(UNPACKED_FOLDER, PROJECT_FOLDER),
+        *([PROGRAM_ARCHIVE, CAMPAIGN_COPY] if project.is_withheld else []),
     }
     paths = [path for path in sorted(folder.rglob("*")) if path.relative_to(folder).parts[0] not in skipped_names]
     paths = [path for path in paths if path.is_file() and is_inside(path, folder)]
-    passwords = select_shown_passwords(paths, project.passwords)
     new_checksums: dict[str, str] = {}
-    for path in paths:
-        name, data = path.relative_to(folder).as_posix(), mask_run_file(path, passwords)
+    for path in sorted(paths, key=lambda path: path.name == MANIFEST):  # which has the checksums of the others
+        name, data = path.relative_to(folder).as_posix(), path.read_bytes()
+        if name in (PLAN, MANIFEST) and project.is_withheld and "under_test" in (document := json.loads(data)):
+            document["under_test"] |= {"files": {}, "board_files": {}}
+            data = json.dumps(document, indent=1).encode()
         if name in FILES_WITH_PATHS or path.suffix == ".log":
             data = folder_pattern.sub(b"", data)
-        if name in (integrity.EVENTS, FAULTS) and name in checksums:
+        if name in (FAULTS, PLAN) and name in checksums:
             new_checksums[checksums[name]] = f"{zlib.crc32(data):08x}"
-        elif name == MANIFEST:  # those two sort before it, so their new checksums are known
+        elif name == MANIFEST:
             for old_checksum, checksum in new_checksums.items():
                 data = data.replace(old_checksum.encode(), checksum.encode())
         elif name == PROGRAM_ARCHIVE:
             data = pack_program(project.select(read_stored_program(folder)))
+        elif name == TABLE_FILE:  # It now says only that there are stand-ins.
+            data = b""
         elif name == CAMPAIGN_COPY:
-            data = project.adapt_campaign(data.decode(), depth).encode()
+            data = project.adapt_campaign(data.decode(), len(folder.relative_to(project.run).parts)).encode()
         yield path, data
 
 

@@ -8,13 +8,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from ...config.campaign.under_test import UnderTest
-from ...history.documents import read_manifest, read_plan
-from ...history.folder import TRIALS_FOLDER
-from ...history.passwords import mask_project_file
+from ...history.documents import read_manifest
+from ...history.folder import TRIALS_FOLDER, read_manifest_and_plan
 from ...history.runs import list_run_folders
+from ...history.stand_ins import STAND_IN
 from ...history.stored_program import OPENED_FILES_KEY, PROGRAM_ARCHIVE, read_stored_program
 from ...util.toml_writer import format_toml_string
-from .stored_passwords import list_known_passwords
 
 PROJECT_FOLDER = "project"  # in the bundle; its receiver may edit it
 START_FILES = ("boot.py", "main.py")
@@ -37,18 +36,23 @@ class BundledProject:
     files: by their names in the run's copy; none if the run has kept no project.
     left_out: the names, within their projects, of the files that no board has used.
     knows_use: false if the run has not recorded which files those are, so that all are included.
-    passwords: those that the bundle masks, which only a run of an earlier release still holds.
+    is_withheld: the user wants none of it in the bundle. stand_ins: one for each secret that the bundle leaves out.
     """
 
-    def __init__(self, run: Path, *, all_files: bool) -> None:
-        folders = list_own_folders(run)
+    def __init__(self, run: Path, *, all_files: bool, is_withheld: bool = False) -> None:
+        self.run, folders, under_test = (
+            run,
+            list_own_folders(run),
+            read_manifest_and_plan(run)[1].get("under_test") or {},
+        )
+        self.is_withheld = is_withheld and bool(under_test)
+        self._campaign_files = [] if is_withheld else [*under_test.get("files", ()), *under_test.get("board_files", ())]
+        self.stand_ins: set[str] = set()
         stored_files: dict[str, bytes] = {}
-        for folder in folders:
+        for folder in () if is_withheld else folders:
             if is_inside(folder / PROGRAM_ARCHIVE, folder):
                 stored_files |= read_stored_program(folder)
-        self.passwords = list_known_passwords(run, stored_files)
-        stored_files = {name: mask_project_file(name, data, self.passwords) for name, data in stored_files.items()}
-        self._under_test = UnderTest.from_json(read_plan(run)["under_test"]) if stored_files else None
+        self._under_test = UnderTest.from_json(under_test) if stored_files else None
 
         used_names = self._list_used_names(folders)
         self.knows_use = used_names is not None
@@ -72,14 +76,13 @@ class BundledProject:
         return used_names
 
     def list_names(self) -> list[str]:
-        return sorted({_locate(name)[1] for name in self.files})
+        return sorted({_locate(name)[1] for name in self.files} | {*self._campaign_files})
+
+    def note_stand_ins(self, data: bytes) -> None:
+        self.stand_ins.update(STAND_IN.findall(data.decode(errors="replace")))
 
     def select(self, stored_files: Mapping[str, bytes]) -> dict[str, bytes]:
-        return {
-            name: mask_project_file(name, data, self.passwords)
-            for name, data in stored_files.items()
-            if name in self.files
-        }
+        return {name: data for name, data in stored_files.items() if name in self.files}
 
     def adapt_campaign(self, text: str, depth: int) -> str:
         """Has a campaign that Brownout wrote name the bundle's copy. depth: how many folders below the top it lies."""

@@ -250,7 +250,8 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
         measurement = _measure_run(figures, traffic) if _has_figures(run.cell) else Measurement()
         verdict = str(checkers.overall_verdict(checks))
         row = _make_row(run, verdict, list(map(vars, checks)), measurement)
-    row = replace(row, read_files=read_files)
+    found = row.found and RunPart.of(run.cell.campaign.subject).find_secrets().mask(row.found)
+    row = replace(row, read_files=read_files, found=found)
     return run.cell.fingerprint, row if row.is_expected or folder is None else record_run(run, folder)
 
 

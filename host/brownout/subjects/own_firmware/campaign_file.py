@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import asdict
+from pathlib import Path
 from typing import Any
 
 from ...config.campaign.chance import read_chance
@@ -16,6 +17,7 @@ from ...config.faults.kinds import BLACK_BOX_FAULTS, FOR_GOOD, KINDS
 from ...config.rig.boards import MAX_BOARDS
 from ...config.rig.health_checks import RUNNING_SIGN
 from ...config.rig.sim_timing import read_sim_timing
+from ...history.stand_ins import STAND_IN, TABLE_SUFFIX, StandIns
 from ...util.toml_keys import integer_in, texts_of
 from ...util.toml_reader import TomlTable
 from ...util.toml_writer import format_table
@@ -55,7 +57,17 @@ def parse_outage_campaign(document: TomlTable) -> Campaign:
         if kind not in BLACK_BOX_FAULTS:
             allowed = ", ".join(name for name in KINDS if name in BLACK_BOX_FAULTS)
             raise document.make_error("fault", f"{kind} needs boards with Brownout's firmware", allowed)
-    return campaign
+    return _restore_secrets(campaign) if STAND_IN.search(f"{document.values} {campaign.sources}") else campaign
+
+
+def _restore_secrets(campaign: Campaign) -> Campaign:
+    """A campaign that Brownout wrote has stand-ins, which would not match what the real program prints."""
+    from .projects.stored import find_project_secrets
+
+    path = Path(campaign.source)
+    campaign = StandIns.read(path.parent, path.stem + TABLE_SUFFIX).restore(campaign)
+    assert campaign.under_test is not None
+    return find_project_secrets(campaign.under_test).restore(campaign)
 
 
 def _read_waits(document: TomlTable, duration_s: float) -> tuple[Wait, ...]:

@@ -17,6 +17,7 @@ from ...config.campaign.under_test import UnderTest
 from ...config.rig.file import Rig
 from ...contracts import Progress, quiet
 from ...errors import RigError, UsageError
+from ...history.stand_ins import StandIns
 from ...labs.lab import LabSetup
 from ...labs.virtual.command import BoardCommand
 from ...labs.virtual.kind import VirtualKind
@@ -44,7 +45,7 @@ def search_in_campaign(plan: Plan, rig: Rig, run_folder: Path, progress: Progres
             result, rerun_command = _search_board_command(command, values, plan.under_test, folder, progress)
     except (UsageError, RigError) as error:
         return {"verdict": "unknown", "detail": f"the search failed: {error}"}
-    report_path = write_run_folder(result, folder, rerun_command)
+    report_path = write_run_folder(StandIns.read(run_folder).mask(result), folder, rerun_command)
     return {
         "verdict": result.verdict,
         "detail": describe_result(result),

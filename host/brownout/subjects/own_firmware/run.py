@@ -13,7 +13,8 @@ from ...config.rig.file import Rig
 from ...contracts import Progress
 from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
 from ...history.documents import read_manifest
-from ...history.folder import RunFolder, load_history
+from ...history.folder import RunFolder, load_unmasked_history
+from ...history.stand_ins import StandIns
 from ...labs.kinds import RunSetup
 from ...labs.run_part import RunPart, StoreProgram
 from .checks.missed_calls import INTERVALS_KEY
@@ -22,7 +23,7 @@ from .lab import create_testbed, require_rig_support
 from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
-from .projects.stored import ProjectCopy, list_project_passwords, unpack_if_changed
+from .projects.stored import ProjectCopy, find_project_secrets, unpack_if_changed
 from .subject import OwnFirmware
 
 
@@ -35,18 +36,21 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
             return partial(TrialsSession, split_into_trials(campaign), run_campaign)
         return OutageSession
 
-    def list_passwords(self) -> set[str]:
-        return list_project_passwords(self.under_test)
+    def find_secrets(self) -> StandIns:
+        return find_project_secrets(self.under_test)
 
     def copy_program(self, rig: Rig) -> StoreProgram | None:
         return ProjectCopy(self.under_test).store if runs_projects(rig) else None
 
     def recall_program(self, plan_json: dict[str, Any], folder: Path, notify: Callable[[str], None]) -> dict[str, Any]:
         """A search makes no run without faults, so it is also told what that run has shown of the program."""
-        if keys := unpack_if_changed(self.under_test, folder):
+        stand_ins = StandIns.read(folder)
+        if keys := unpack_if_changed(self.under_test, folder, stand_ins):
             notify(
                 "the project has changed or gone, so the result names the run's copy; to test a fix, change `program`"
             )
+        else:  # The copy has the same stand-ins as the plan, and the project has the secrets.
+            plan_json = stand_ins.restore(plan_json)
         if intervals_s := read_manifest(folder).get(INTERVALS_KEY):
             keys["calls_every_s"] = {**intervals_s, **self.under_test.calls_every_s}
         return plan_json | {"under_test": plan_json["under_test"] | keys}
@@ -83,7 +87,7 @@ def _investigate_failure(rig: Rig, setup: RunSetup) -> bool:
 
     folder = setup.directory
     try:
-        entries = investigate_failure(setup.plan, rig, load_history(folder))
+        entries = investigate_failure(setup.plan, rig, load_unmasked_history(folder))
     except KeyboardInterrupt:
         return True
     if entries:

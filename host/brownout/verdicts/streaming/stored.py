@@ -20,6 +20,7 @@ from ...history.folder import (
     count_events,
     count_lines,
     load_history,
+    load_unmasked_history,
     read_gaps,
     read_manifest_and_plan,
     require_complete_run,
@@ -30,6 +31,7 @@ from ...history.integrity import OPERATIONS, VERDICT
 from ...history.on_demand import open_history
 from ...history.piece import FOREVER_NS
 from ...history.reader import RecordReader
+from ...history.stand_ins import StandIns
 from ...history.types import DEGRADATION_CHECK, IN_PROGRESS_KEY
 from ...history.verdict import VerdictDocument
 from ...measuring.metrics.node_traffic import node_metrics
@@ -39,6 +41,7 @@ from ..degradation import check_degradation, is_degradation_checked
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow
 
+LOCKED_NOTE = "this is the stored verdict: the checks give another without the run's secrets, which are not at hand"
 STEP_NS = 2_000_000_000  # how much of the record is read between two chances to cut it
 
 
@@ -55,7 +58,17 @@ def is_long_run(folder: Path) -> bool:
 
 def judge_folder(folder: Path, progress: Progress = quiet) -> VerdictDocument:
     """Returns the contents of verdict.json; for a run that is still going, what holds so far."""
-    return judge_in_pieces(folder, progress) if is_long_run(folder) else check_history(load_history(folder))
+    stand_ins = StandIns.read(folder)
+    document = (
+        judge_in_pieces(folder, progress) if is_long_run(folder) else check_history(load_unmasked_history(folder))
+    )
+    if stand_ins.is_locked and (folder / VERDICT).exists():
+        # A check may have looked into a secret, which it cannot do with a stand-in.
+        stored = load_verdict(folder)
+        if [check["verdict"] for check in stored["checks"]] != [check["verdict"] for check in document["checks"]]:
+            stored["notes"] = [*dict.fromkeys([*stored.get("notes", ()), LOCKED_NOTE])]
+            return stored
+    return stand_ins.mask(document)
 
 
 def load_current_verdict(folder: Path) -> VerdictDocument:

@@ -12,7 +12,7 @@ from ....checkers.asked_for import require_what_was_asked_for
 from ....checkers.merging import check_from_json, merge_checks, select_worst
 from ....config.campaign.check_table import RUN_HEALTH_CHECKS
 from ....config.campaign.under_test import UnderTest
-from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_history
+from ....history.folder import MANIFEST, RUN_FOLDER_KEY, TRIALS_KEY, load_unmasked_history
 from ....history.stored_plan import StoredPlan
 from ....history.types import Check, History, Verdict
 from ....history.verdict import FirstViolation, VerdictDocument
@@ -41,7 +41,7 @@ class TrialVerdicts:
             if not (folder / MANIFEST).exists():
                 results.append(self._skip_trial(kind, trial.get("error", "the run ended before it")))
                 continue
-            trial_history = load_history(folder)
+            trial_history = load_unmasked_history(folder)
             document, checks = _judge_trial(trial_history)
             row = next(row for row in document["outages"] if row["outage"] == kind)
             result = KindResult(**{**row, "folder": trial["folder"]})

@@ -11,7 +11,7 @@ from ....config.campaign.under_test import UnderTest
 from ....contracts import Progress
 from ....errors import CannotStartError, RigError
 from ....history.consoles import notices
-from ....history.passwords import PASSWORDS_KEY
+from ....history.stand_ins import PASSWORDS_KEY
 from ....history.stored_program import OPENED_FILES_KEY
 from ....history.types import Crash
 from ....util.clock import Clock

@@ -27,13 +27,11 @@ from ....history.consoles.parser import BootStart, ConsoleFinding, ConsoleParser
 from ....history.consoles.parser import ConsoleCrash as Panic
 from ....history.consoles.tracebacks import without_lab_frames
 from ....history.folder import read_events, sort_events
-from ....history.passwords import mask_fields
 from ....history.types import ANNOUNCED_RESTART, SILENT_BOOT, BoardEvent, Crash
 from ....on_gateway.devices.events import MAX_TEXT_BYTES
-from ....util.patterns import SlowPatternError, captured_key_values
+from ....util.patterns import SlowPatternError, TimeLimitedPattern, captured_key_values
 from ..checks.shown_states import INPUT
 from .broker_sessions import BrokerSessions
-from .console_pattern import CAPTURED_FIELDS, ConsolePattern
 from .state_signs import StateSignReader
 
 SERIAL_CHANNEL, MQTT_CHANNEL, HOST_CHANNEL = "serial", "mqtt", "host"
@@ -95,7 +93,7 @@ class BoardObserver(Telemetry):
         self._reset_buffers: dict[str, list[str]] = {}  # board that is being reset -> its lines meanwhile
         self._state_lock = threading.RLock()
         self.slow_pattern_errors: list[SlowPatternError] = []  # the run must end with the first
-        compile_pattern = partial(ConsolePattern, on_timeout=self.slow_pattern_errors.append)
+        compile_pattern = partial(TimeLimitedPattern, on_timeout=self.slow_pattern_errors.append)
         pattern_texts = {kind: getattr(under_test, kind) for kind in ("saving", "promised", "found")}
         self._storage_patterns = {kind: compile_pattern(text) for kind, text in pattern_texts.items() if text}
         self._forgot_pattern = compile_pattern(under_test.forgot) if under_test.forgot else None
@@ -466,7 +464,6 @@ class BoardObserver(Telemetry):
             self._last_healthy_ns[board] = self.last_alive_ns[board] = now_ns
             state.is_starting = False
         state.sequence += 1
-        fields = fields | mask_fields(fields, CAPTURED_FIELDS)
         now_ms = max(0, (now_ns - state.started_ns) // 1_000_000)
         self.deliver_event(BoardEvent(board, state.boot, state.sequence, now_ms, 0, kind, fields, now_ns, channel))
 

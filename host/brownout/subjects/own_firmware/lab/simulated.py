@@ -17,7 +17,7 @@ from ....config.campaign.under_test import UnderTest
 from ....config.rig.file import Rig
 from ....contracts import Progress, Support
 from ....execution.faults.testbed import FaultGroups
-from ....history.passwords import mask_line
+from ....history.stand_ins import StandIns
 from ....history.types import BoardEvent
 from ....labs.healing import RigHealer
 from ....labs.simulated import SimSpec
@@ -85,12 +85,8 @@ class ProjectLab(SimulatedLab):
         """Creates the boards, switched off. on_line: gets a board and a line of its console."""
         identities = {name: vars(under_test.board_overrides(name)) for name in self._board_names}
         self.start(describe_project(under_test, self._board_names), identities, on_message, warn)
-
-        def pass_masked_line(name: str, line: str) -> None:
-            on_line(name, mask_line(line))
-
         for name, board in self.chips.items():
-            board.cable.on_line = partial(pass_masked_line, name)
+            board.cable.on_line = partial(on_line, name)
 
 
 class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
@@ -110,6 +106,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         observer.subscribe(self.cluster_state.on_events)
         observer.on_flood = self._name_flood
         self._flooded_seconds: Counter[str] = Counter()
+        self._stand_ins = StandIns.read(directory) if directory else StandIns()
         self._trace = hashlib.sha256()
         observer.subscribe(self._add_to_trace)
         self.lab = ProjectLab(self.engine, self.clock, rig, plan.sim, self.names, plan.seed)
@@ -172,13 +169,14 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
 
     def _on_console_line(self, board: str, log: TextIO | None, line: str) -> None:
         if log is not None:
-            log.write(f"{self.now_ns() / 1e9:.6f} {line}\n")
+            log.write(f"{self.now_ns() / 1e9:.6f} {self._stand_ins.mask(line, 'text')}\n")
         self.observer.on_console_line(board, line)
 
     def _name_flood(self, board: str, line: str) -> None:
         self._flooded_seconds[board] += 1
         if self._flooded_seconds[board] == FLOOD_S:
-            warning = f"{board} prints over {MAX_LINES_PER_S} lines a second, such as {line[:60]!r}"
+            example = self._stand_ins.mask(line, "text")[:60]
+            warning = f"{board} prints over {MAX_LINES_PER_S} lines a second, such as {example!r}"
             self.progress(f"warning: {warning}, which makes the run slow; Ctrl-C ends it", 1, 1)
 
     def _poll_boards(self) -> None:
@@ -188,7 +186,8 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
 
     def _add_to_trace(self, events: list[BoardEvent]) -> None:
         for event in events:
-            self._trace.update(f"{event.received_ns} {event.board} {event.kind} {event.fields}\n".encode())
+            fields = self._stand_ins.mask(event.fields)  # Otherwise the hash would confirm a guess of a secret.
+            self._trace.update(f"{event.received_ns} {event.board} {event.kind} {fields}\n".encode())
 
     def collect_link_events(self) -> None:
         self.observer.on_link_events(self.lab.proxy.pop_events())

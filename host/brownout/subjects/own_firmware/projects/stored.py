@@ -1,13 +1,15 @@
 """Keeps a copy of a run's projects in its folder, and brings that back once they have changed or gone.
 
 The archive has the program's modules and the files that a board has opened, with libraries and made-up settings, as
-NUMBER/NAME/FILE for each program. Passwords are masked in it, and only its owner can read it.
+NUMBER/NAME/FILE for each program. Secrets are masked in it, and only its owner can read it.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Mapping
+import re
+from collections.abc import Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
@@ -15,9 +17,9 @@ from ....config.campaign.under_test import UnderTest
 from ....errors import RigError, UsageError
 from ....history.documents import read_manifest
 from ....history.folder import MANIFEST, TRIALS_FOLDER
-from ....history.password_search import find_passwords
-from ....history.passwords import is_masked_copy, mask_project_file
 from ....history.runs import list_run_folders
+from ....history.secret_search import find_secrets, list_campaign_texts
+from ....history.stand_ins import StandIns
 from ....history.stored_program import (
     OPENED_FILES_KEY,
     PROGRAM_ARCHIVE,
@@ -29,8 +31,13 @@ from ....util.atomic_write import write_bytes
 from .project import load_project
 
 
-def list_project_passwords(under_test: UnderTest) -> set[str]:
-    return find_passwords(ProjectCopy(under_test).files) if under_test.program else set()
+def find_project_secrets(under_test: UnderTest) -> StandIns:
+    """Those that the projects and the campaign state."""
+    files = (ProjectCopy(under_test).files if under_test.program else {}) | list_campaign_texts(asdict(under_test))
+    places = find_secrets(files, under_test.secrets)
+    setting_names = {place.rpartition(" ")[2] for place in places.values()}
+    places |= {os.environ.get(text, text): "secrets" for text in under_test.secrets if text not in setting_names}
+    return StandIns().add(places, " ".join([*files, *under_test.all_programs, under_test.library]))
 
 
 class ProjectCopy:
@@ -55,27 +62,22 @@ class ProjectCopy:
     def _name_file(self, program: str, name: str) -> str:
         return os.fsencode(f"{self._folders[program]}/{name}").decode(errors="replace")
 
-    def store(self, run: Path, passwords: Collection[str]) -> None:
+    def store(self, run: Path) -> None:
         """Call it when the boards have stopped, since only then is it known what they have used."""
-        files: dict[str, bytes] = {}
-        for trial in list_run_folders(run / TRIALS_FOLDER):
-            for name, data in read_stored_program(trial).items():
-                # A trial may have ended before the boards used their password.
-                files[name] = max(files.get(name, data), data, key=lambda data: data.count(b"*"))
         opened_by_board = read_manifest(run).get(OPENED_FILES_KEY, {}) if (run / MANIFEST).exists() else {}
         names = set(self._modules) if opened_by_board else set()
+        names.update(*map(read_stored_program, list_run_folders(run / TRIALS_FOLDER)))
         for board, opened in opened_by_board.items():
             names |= {self._name_file(self._under_test.program_for_board(board), name) for name in opened}
-        files |= {name: mask_project_file(name, self.files[name], passwords) for name in names & self.files.keys()}
-        if files:
-            write_bytes(run / PROGRAM_ARCHIVE, pack_program(dict(sorted(files.items()))), private=True)
+        if files := {name: self.files[name] for name in sorted(names & self.files.keys())}:
+            write_bytes(run / PROGRAM_ARCHIVE, pack_program(StandIns.read(run).mask(files)), private=True)
 
 
-def unpack_if_changed(under_test: UnderTest, run: Path) -> dict[str, Any]:
+def unpack_if_changed(under_test: UnderTest, run: Path, stand_ins: StandIns) -> dict[str, Any]:
     """Returns the keys of [under_test] that lead to the run's copy; none if the projects still have those files."""
     stored = read_stored_program(run)
-    current = ProjectCopy(under_test).files if stored else {}
-    if all(name in current and is_masked_copy(data, current[name]) for name, data in stored.items()):
+    current = stand_ins.mask(ProjectCopy(under_test).files) if stored else {}
+    if all(name in current and _is_copy(data, current[name]) for name, data in stored.items()):
         return {}
     folder = run.resolve() / UNPACKED_FOLDER
     _unpack(stored, folder)
@@ -83,6 +85,11 @@ def unpack_if_changed(under_test: UnderTest, run: Path) -> dict[str, Any]:
     paths = {path: roots.get(str(number), path) for number, path in enumerate(under_test.stored_programs, 1)}
     programs = {board: paths[path] for board, path in under_test.programs.items()}
     return {"program": paths[under_test.program], "programs": programs, "library": str(folder)}
+
+
+def _is_copy(copy: bytes, original: bytes) -> bool:
+    """Earlier releases put an asterisk for each character of a secret."""
+    return re.sub(rb"\*{6,}", lambda mask: original[mask.start() : mask.end()], copy) == original
 
 
 def _unpack(files: Mapping[str, bytes], folder: Path) -> None:

@@ -14,7 +14,6 @@ from ....config.campaign.shared_state import MAX_PIN, BoardInput, StateSign
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
 from ....config.rig.file import Rig
 from ....history.consoles import notices
-from ....history.passwords import mask_line
 from ....history.types import MqttEventKind
 from ..projects.activity import HEARD, Activity
 from ..projects.chip_facts import LONG_SILENCE_S
@@ -241,7 +240,7 @@ class Surveyor:
         return answer
 
     def _on_message(self, topic: str, payload: bytes) -> None:
-        self._note(topic, TOPIC, topic, mask_line(payload.decode(errors="replace")))
+        self._note(topic, TOPIC, topic, payload.decode(errors="replace"))
 
     def _on_line(self, board: str, text: str) -> None:
         if report := notices.parse_expression_notice(text):

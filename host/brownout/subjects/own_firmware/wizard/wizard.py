@@ -17,11 +17,13 @@ from ....config.faults.kinds import BROKER, KINDS, LINKS, ROAMING
 from ....config.rig.health_checks import HTTP, LINE, RUNNING_SIGN, TOPIC, BoardOverrides, HealthCheckSpec
 from ....contracts import Support
 from ....errors import RigError, UsageError
+from ....history.stand_ins import StandIns
 from ....util.patterns import TimeLimitedPattern
 from ..checks.lockstep import MIN_BOARDS
 from ..lab.page_visits import VISIT_PAUSE_S
 from ..projects.activity import Activity
 from ..projects.start_failures import advise_on_web_server
+from ..projects.stored import ProjectCopy
 from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
 from .field_outages import FaultTargets
@@ -479,6 +481,19 @@ def _can_nemesis_use(kind: str, targets: FaultTargets) -> bool:
     if KINDS[kind].handler == LINKS:  # the fault may hit any board
         return {*targets.connected} >= {*targets.boards}
     return bool(targets.connected) or not _is_network_fault(kind)
+
+
+def format_without_secrets(campaign: Campaign, file: str, rig: str, stand_ins: StandIns) -> str:
+    """A word that the project has in several places may stay, since the user has to read the patterns."""
+    under_test, places = campaign.under_test, stand_ins.places
+    source = b"".join(ProjectCopy(under_test).files.values()) if under_test and under_test.program else b""
+    places = {text: places[text] for text in places if not (text.isalpha() and source.count(text.encode()) > 1)}
+    text = format_campaign_file(StandIns().add(places, stand_ins.names).mask(campaign), file, rig)
+
+    # A pattern that was made from a line has all of a secret except its digits.
+    for secret in (secret for secret in places if re.search(r"\d", secret) and re.search("[g-zG-Z]", secret)):
+        text = text.replace("".join(suggestions.regex_parts_for_text(secret)), ".+")
+    return text
 
 
 def format_campaign_file(campaign: Campaign, file: str, rig: str) -> str:
