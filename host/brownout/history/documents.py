@@ -11,6 +11,7 @@ from typing import Any, cast
 
 from ..errors import UsageError
 from .integrity import MANIFEST, PLAN, VERDICT, read_json_object
+from .stand_ins import StandIns
 from .upgrade import FIRST_FORMAT, FORMAT_KEY, RUN_FORMAT, upgrade_manifest, upgrade_plan, upgrade_verdict
 from .verdict import VerdictDocument
 
@@ -52,7 +53,9 @@ def find_format_refusal(folder: Path) -> str:
 def read_plan(folder: Path) -> dict[str, Any]:
     # A run that is just beginning writes its plan before its manifest.
     run_format = read_manifest(folder).get(FORMAT_KEY, FIRST_FORMAT) if (folder / MANIFEST).exists() else RUN_FORMAT
-    return upgrade_plan(read_json_object(folder, PLAN), run_format)
+    plan = upgrade_plan(read_json_object(folder, PLAN), run_format)
+    # The user's checks and protocols are there to be executed, so they get their secrets back.
+    return plan | {"sources": StandIns.read(folder).restore(plan["sources"])} if plan.get("sources") else plan
 
 
 def read_verdict(folder: Path, *, verify: bool = True) -> VerdictDocument:

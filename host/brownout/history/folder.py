@@ -14,11 +14,10 @@ from __future__ import annotations
 
 import json
 import os
-import re
 import threading
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import nullcontext
 from dataclasses import asdict, replace
 from operator import attrgetter
 from pathlib import Path
@@ -61,7 +60,6 @@ EVENT_COLUMNS = {
 VALID_TIME_SQL = f"now_ms BETWEEN 0 AND {MAX_UPTIME_MS}"
 HAS_NULL_SQL = " OR ".join(f"{name} IS NULL" for name in EVENT_COLUMNS)  # DuckDB reads an unfit value as NULL
 EVENT_BATCH_SIZE = 20_000
-MASKED_SUFFIXES = (".json", ".jsonl", ".toml", ".py", ".log", ".html")
 MAX_SORTED_BYTES = 32 << 20  # of events.jsonl; the table of a longer run keeps the order of arrival
 
 
@@ -137,7 +135,7 @@ class RunFolder:
         self._operations_file = _JsonLinesAppender(path / OPERATIONS)
         self._faults_file = _JsonLinesAppender(path / FAULTS)
         events_file = _JsonLinesAppender(path / EVENTS_LIVE)
-        self._event_writer = EventWriter(lambda lines: events_file.write(self._mask_events(lines)))
+        self._event_writer = EventWriter(lambda lines: events_file.write(self.stand_ins.mask_lines(lines, EVENTS_LIVE)))
         self._gaps_file = _JsonLinesAppender(path / GAPS)
         self._files = (self._operations_file, self._faults_file, self._gaps_file, events_file)
         # For each operation that has not ended: its index, and the time in its first line.
@@ -267,7 +265,7 @@ class RunFolder:
         self.close()
         self.confirm()
         self._learn_secrets(manifest)
-        self._mask_files()
+        self.stand_ins.mask_files([*self.path.glob("*"), *self.path.glob("serial/*")])
         damage = convert_events_to_parquet(self.path, manifest.get("began_ns"))
         integrity_fields: dict[str, Any] = {}
         if manifest.get("finished"):
@@ -285,34 +283,6 @@ class RunFolder:
             places |= StandIns.read(self.path / trial["folder"]).places
         if places:
             self.stand_ins.add(places).save(self.path)
-
-    def _mask_files(self) -> None:
-        """Masks what was written before a secret was known, or by other programs. Nobody may be writing."""
-        paths = [*self.path.glob("*"), *self.path.glob("serial/*")] if self.stand_ins.places else []
-        for path in (path for path in paths if path.suffix in MASKED_SUFFIXES and path.is_file()):
-            with path.open("rb") as file:
-                if not any(map(self.stand_ins.hint.search, file)):
-                    continue
-            with replace_atomically(path) as draft, path.open("rb") as file, draft.open("wb") as masked_file:
-                parts = [file.read()] if path.suffix == ".json" else file
-                masked_file.writelines(self._mask_part(part, path.name) for part in parts)
-
-    def _mask_events(self, lines: bytes) -> bytes:
-        if not (self.stand_ins.places and self.stand_ins.hint.search(lines)):
-            return lines
-        return b"".join(self._mask_part(line, EVENTS_LIVE) for line in lines.splitlines(keepends=True))
-
-    def _mask_part(self, data: bytes, name: str) -> bytes:
-        """Takes a JSON document, or a line of any other file."""
-        mask = self.stand_ins.mask
-        if not self.stand_ins.hint.search(data):
-            return data
-        with suppress(ValueError):  # The last line of a killed run may be torn.
-            if name.endswith((".json", ".jsonl")):
-                return encode_json(mask(json.loads(data))).encode() + b"\n"
-        # A log's line begins with its time, and the words of a campaign were masked before it was formatted.
-        start = time_match.end() if (time_match := re.match(rb"\d+\.\d{6} ", data)) else 0
-        return data[:start] + mask(data[start:], "name" if name.endswith(".toml") else name)
 
     def close(self) -> None:
         """Closes the files. Everything that was appended remains readable."""

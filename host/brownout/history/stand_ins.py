@@ -12,7 +12,7 @@ import random
 import re
 import string
 import zlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import fields, is_dataclass, replace
 from functools import cache, partial
@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 from urllib.parse import quote, quote_plus
 
-from ..util.atomic_write import write_bytes
+from ..util.atomic_write import replace_atomically, write_bytes
 from ..util.disk_cache import cache_folder, store_in_cache
 
 TABLE_SUFFIX = ".stand-ins"  # a table lies beside the campaign that it belongs to
@@ -36,6 +36,7 @@ TEXT_KEY = re.compile(
 )
 # The parts of code, and of Brownout's own sentences, that quote such text.
 QUOTATION = re.compile(r"""(?s)(?<!\w)[bfr]{0,2}("{3}|'{3}|["'])(?:\\.|(?!\1)[^\\])*+\1?|(?:#|Error: )[^\n]*""")
+MASKED_SUFFIXES = (".json", ".jsonl", ".toml", ".py", ".log", ".html")
 
 Value = TypeVar("Value")
 
@@ -63,7 +64,9 @@ class StandIns:
         self._mask_all, self._restore = _make_replacer(table), _make_replacer({new: old for old, new in table.items()})
         self._mask_but_words = _make_replacer({old: table[old] for old in table.keys() - words}, also_cut=False)
         starts = {start for text in table for start in (text[:MIN_CUT_LENGTH], _quote_json(text[:MIN_CUT_LENGTH]))}
-        self.hint = re.compile("|".join(map(re.escape, starts)).encode(errors="replace"))  # quickly rules out most data
+        self._hint = re.compile(
+            "|".join(map(re.escape, starts)).encode(errors="replace")
+        )  # quickly rules out most data
         return self
 
     def mask(self, value: Value, key: str = "") -> Value:
@@ -79,6 +82,32 @@ class StandIns:
             return self._mask_all(text)
         text = text if key == "name" else QUOTATION.sub(lambda match: self._mask_all(match[0]), text)
         return self._mask_but_words(text)
+
+    def mask_lines(self, data: bytes, name: str) -> bytes:
+        """Takes whole lines of a run's file of that name, or all of a JSON document."""
+
+        def mask_part(part: bytes) -> bytes:
+            with suppress(ValueError):  # The last line of a killed run may be torn.
+                if name.endswith((".json", ".jsonl")):
+                    return json.dumps(self.mask(json.loads(part)), ensure_ascii=False).encode() + b"\n"
+            # A log's line begins with its time, and the words of a campaign were masked before it was formatted.
+            start = time_match.end() if (time_match := re.match(rb"\d+\.\d{6} ", part)) else 0
+            return part[:start] + self.mask(part[start:], "name" if name.endswith(".toml") else name)
+
+        if not (self.places and self._hint.search(data)):
+            return data
+        parts = [data] if name.endswith(".json") else data.splitlines(keepends=True)
+        return b"".join(mask_part(part) if self._hint.search(part) else part for part in parts)
+
+    def mask_files(self, paths: Iterable[Path]) -> None:
+        """Masks what was written before a secret was known, or by other programs. Nobody may be writing."""
+        for path in (path for path in paths if self.places and path.suffix in MASKED_SUFFIXES and path.is_file()):
+            with path.open("rb") as file:
+                if not any(map(self._hint.search, file)):
+                    continue
+            with replace_atomically(path) as draft, path.open("rb") as file, draft.open("wb") as masked_file:
+                parts = [file.read()] if path.suffix == ".json" else file
+                masked_file.writelines(self.mask_lines(part, path.name) for part in parts)
 
     @contextmanager
     def mask_errors(self) -> Iterator[None]:

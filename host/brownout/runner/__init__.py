@@ -198,7 +198,8 @@ def _open_record(planned: PlannedRun, folder: RunFolder) -> Iterator[FolderRecor
     If the run breaks off and can be resumed, the error says how.
     """
     use, awaits_resume = planned.rig.use, planned.request.resume and not resuming.is_script(planned.plan)
-    stand_ins, names = planned.subject.find_secrets(), f"{folder.path.absolute()} {planned.plan.boards}"
+    stand_ins, campaign_file = planned.subject.find_secrets(), Path(planned.campaign.source).absolute()
+    names = f"{folder.path.absolute()} {campaign_file} {planned.rig.source} {planned.plan.boards}"
     folder.stand_ins.add(stand_ins.places, stand_ins.names).add(list_rig_secrets(planned.rig), names)
     record = FolderRecord(
         folder,

@@ -20,7 +20,6 @@ from ..config.campaign.toml_format import format_campaign
 from ..execution.recording.rerun_command import CAMPAIGN_COPY
 from ..history.documents import read_manifest, read_plan
 from ..history.folder import PLAN
-from ..history.stand_ins import StandIns
 from ..protocols.check_module import INSTALLED_FOLDERS
 from ..util import resources
 from ..util.durations import format_duration
@@ -83,7 +82,6 @@ def _list_changed_names(first_digests: dict[str, str], digests: dict[str, str]) 
 def list_edited_code(request: RunRequest, folder: Path) -> list[str]:
     """The user's files of firmware, protocols, servers and checks that differ from those with which this run began."""
     manifest, stored_sources = read_manifest(folder), read_plan(folder).get("sources", {})
-    stored_sources = StandIns.read(folder).restore(stored_sources)
     edited = {name for name, text in request.campaign.sources.items() if stored_sources.get(name, text) != text}
 
     # The command need not repeat --firmware. If the folder has gone, nobody expects it to be tested.

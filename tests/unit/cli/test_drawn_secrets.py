@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
+from brownout import Lab
 from brownout.history.stand_ins import StandIns
 from cli_runner import run_in_process
 from secret_marks import find_marks
@@ -209,6 +210,21 @@ def test_check_that_looks_into_a_secret_keeps_its_verdict_elsewhere(tmp_path):
     run_in_process("bundle", "--out", "run.tar.gz", folder=tmp_path)
     verdict = check_run(unpack_bundle(tmp_path / "run.tar.gz", tmp_path / "there"))
     assert verdict["verdict"] == "valid" and "this is the stored verdict" in verdict["notes"][-1]
+
+
+def test_lab_expects_what_the_board_has_printed_and_quotes_no_secret(tmp_path):
+    drawn = draw_program(0)
+    definitions = "OLD = PASSWORD = 'greenhouse'\nNEW = TOKEN = 'tulip-crocus'"
+    drawn.files["app/main.py"] = PROGRAM.format(definitions=definitions, printing="print(secret)", stored="NEW")
+    drawn.files["drawn.toml"] = CAMPAIGN.format(settings='""', by_kind="false").replace("fault = ", "# ")
+    with Lab(str(drawn.write(tmp_path) / "drawn.toml"), out=tmp_path / "runs") as lab:
+        assert lab["b1"].expect(r"promised wifi (\w+)-")[1] == "tulip"
+        lab["b1"].expect("greenhouse alive")
+        with pytest.raises(TimeoutError) as caught:
+            lab["b1"].expect("never", timeout_s=0.1)
+    last_lines = caught.value.__notes__[0].partition("last lines")[2]
+    assert "alive on" in last_lines and "greenhouse" not in last_lines and "tulip" not in last_lines
+    assert find_marks((tmp_path / "runs").rglob("*"), tmp_path / "scratch", ["tulip", "greenhouse"]) == []
 
 
 def test_bundle_says_what_it_gives_away_and_can_withhold_the_project(tmp_path):

@@ -49,8 +49,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
             notify(
                 "the project has changed or gone, so the result names the run's copy; to test a fix, change `program`"
             )
-        else:  # The copy has the same stand-ins as the plan, and the project has the secrets.
-            plan_json = stand_ins.restore(plan_json)
+        plan_json = stand_ins.mask(plan_json) if keys else stand_ins.restore(plan_json)  # The copy has stand-ins.
         if intervals_s := read_manifest(folder).get(INTERVALS_KEY):
             keys["calls_every_s"] = {**intervals_s, **self.under_test.calls_every_s}
         return plan_json | {"under_test": plan_json["under_test"] | keys}
