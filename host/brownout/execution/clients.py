@@ -109,6 +109,7 @@ class Workload:
         self._earlier_keys = EarlierKeyReader(loop)
         self._first_s = 0.0  # where on the campaign's clock the load begins
         self._has_load = True
+        self._open_period_count: int | None = None  # of a script's periods of load; None before the first
 
     @property
     def plan(self) -> WorkloadPlan:
@@ -216,6 +217,18 @@ class Workload:
 
     def queue_request(self, entry: PlannedOperation) -> None:
         self.scripted.queue_request(entry)
+
+    def switch_load(self, change: int) -> None:
+        """change: how many of the script's periods of load begin now, less those that end."""
+
+        def switch() -> None:
+            is_first = self._open_period_count is None
+            self._open_period_count = (self._open_period_count or 0) + change
+            self.loop.is_between_loads = not self._open_period_count
+            for source in self.sources if is_first else ():
+                source.start_beside_script(self.loop.task.now_s())
+
+        self.loop.task.call_soon(switch)
 
     # For the closing examination.
 

@@ -99,7 +99,8 @@ def _find_data_model(plan: Plan, cluster: Cluster) -> WorkloadModel | None:
 
 
 def _used_operations(plan: Plan) -> set[str]:
-    return {entry["operation"] for entry in plan.workload.get("operations", ())} or set(plan.workload["mix"])
+    listed = {entry["operation"] for entry in plan.workload.get("operations", ())}
+    return listed if listed and not plan.workload.get("loads") else listed.union(plan.workload["mix"])
 
 
 def is_examination_due(plan: Plan, cluster: Cluster) -> bool:

@@ -281,8 +281,9 @@ class RunSession(BaseSession):
 
     @property
     def runs_step_by_step(self) -> bool:
+        needs_order = bool(self.plan.waits or self.plan.steps or self.plan.workload.get("loads"))
         has_script = bool(self.plan.workload.get("operations") and self.plan.faults)
-        return bool(self.plan.waits or self.plan.steps) or (has_script and self.has_slow_steps)
+        return needs_order or (has_script and self.has_slow_steps)
 
     def create_injector(self, workload: Workload, start_ns: int) -> FaultInjector:
         if isinstance(workload, LedWorkload):

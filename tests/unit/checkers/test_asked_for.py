@@ -19,7 +19,7 @@ from sim_runner import run_on_sim
 
 DEMANDS = (*asked_for.DEMANDS, *demands.DEMANDS, CONSISTENCY_DEMAND)
 # A new table or key belongs into a Demand if a run could pass without testing it. Otherwise it belongs here.
-TABLES_OF_SETTINGS = "campaign timing bounds sites operation network sim leading"
+TABLES_OF_SETTINGS = "campaign timing bounds sites operation load network sim leading"
 SETTINGS = {
     "checks": "progress_within_s converge_within_s operations_at_least unjudged_faults_percent lost_boards_at_most"
     " ranges reroute_within_s progress_needs unexplained_at_most allow_idle_faults allow_degradation",

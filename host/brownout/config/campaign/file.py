@@ -66,7 +66,15 @@ from .led_steps import LEADING_KEYS, STEP_KEYS, Leading, Step, read_leading, rea
 from .network import LISTED, NETWORK_KEYS, Network, read_network
 from .under_test import UnderTest
 from .waits import WAIT_KEYS, Wait, read_waits
-from .workload import MAX_TIMEOUT_S, OPERATION_KEYS, WORKLOAD_KEYS, PlannedOperation, WorkloadPlan, read_workload
+from .workload import (
+    LOAD_PERIOD_KEYS,
+    MAX_TIMEOUT_S,
+    OPERATION_KEYS,
+    WORKLOAD_KEYS,
+    PlannedOperation,
+    WorkloadPlan,
+    read_workload,
+)
 
 MAX_VOTERS = 16
 MAX_MAELSTROM_NODES = 60  # Maelstrom nodes do not run Brownout's firmware, so its limit does not apply
@@ -227,8 +235,10 @@ class Campaign:
         return names
 
     def doing(self, operations: Iterable[PlannedOperation]) -> Campaign:
-        """Returns a copy of the campaign with these client operations."""
-        return replace(self, workload=replace(self.workload, operations=tuple(operations)))
+        """Returns a copy of the campaign with these client operations. Without any, its load has no periods."""
+        operations = tuple(operations)
+        loads = self.workload.loads if operations else ()
+        return replace(self, workload=replace(self.workload, operations=operations, loads=loads))
 
     def came_true(self, document: Mapping[str, Any]) -> bool:
         """Whether a run's verdict.json is as expected: `valid`, or with all violations listed in `expects`."""
@@ -333,7 +343,7 @@ CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
 CAMPAIGN_TABLES = {keys.header.strip("[]"): keys for keys in (
     CAMPAIGN_KEYS, TIMING_KEYS, BOUND_KEYS, SITE_KEYS, WORKLOAD_KEYS, OPERATION_KEYS, FAULT_KEYS, NEMESIS_KEYS,
     CHECK_KEYS, NETWORK_KEYS, CHURN_KEYS, OUTAGES_KEYS, SIM_KEYS, CHANCE_KEYS, WAIT_KEYS, STEP_KEYS,
-    LEADING_KEYS,
+    LEADING_KEYS, LOAD_PERIOD_KEYS,
 )}  # fmt: skip
 
 

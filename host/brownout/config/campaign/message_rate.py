@@ -29,7 +29,7 @@ def estimate_messages_per_s(campaign: Campaign, factor: float = 1.0) -> float:
     rate = IDLE_MESSAGES_PER_BOARD_S * board_count * single_board_config({}).probe_period_ms / period_ms
 
     operations_per_s, rumours_per_s = workload.operations_per_s / factor**2, workload.rumours_per_s / factor**2
-    if workload.operations:  # listed requests take the place of the random load
+    if workload.operations and not workload.loads:  # listed requests take the place of the random load
         operations_per_s, rumours_per_s = len(workload.operations) / (campaign.duration_s * factor), 0.0
     rate += rumours_per_s * MESSAGES_PER_RUMOUR_AND_BOARD * board_count
     rate += operations_per_s * (MESSAGES_PER_REQUEST + MESSAGES_PER_REQUEST_AND_BOARD * board_count)

@@ -50,7 +50,9 @@ def _estimate_request_counts(plan: Plan) -> tuple[float, float]:
     """(operations, rumours)."""
     workload = plan.workload
     if workload.get("operations"):
-        return len(workload["operations"]), 0.0
+        loaded_s = sum(period["for_s"] for period in workload.get("loads", ()))
+        random_count = workload["operations_per_s"] * loaded_s
+        return len(workload["operations"]) + random_count, workload["rumours_per_s"] * loaded_s
     full_load_s = min(plan.duration_s, workload.get("full_s") or plan.duration_s)
     operation_count = workload["operations_per_s"] * full_load_s
     if operation_count and (around_faults_per_s := workload.get("around_faults_per_s")):

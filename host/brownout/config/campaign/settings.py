@@ -18,7 +18,7 @@ from ...util.toml_reader import TomlTable, parse_quantity, parse_toml, short_rep
 from ..faults.kinds import KINDS, canonical_kind_name
 from .file import Campaign, find_campaign_file, list_campaign_tables, load_campaign, parse_campaign
 
-TABLE_ARRAYS = ("fault", "operation", "wait", "step")
+TABLE_ARRAYS = ("fault", "operation", "load", "wait", "step")
 AMOUNT_KEYS = ("percent", "ms", "ppm", "copies", "times")
 MAX_RANGE_LENGTH = 1000
 MAX_DEPTH = 32

@@ -1,4 +1,4 @@
-"""Lists, moves and drops the steps of a campaign: its faults, requests, waits, and inputs that have a time.
+"""Lists, moves and drops the steps of a campaign: its faults, requests, loads, waits, and inputs with a time.
 
 Code that changes a campaign's times does so through `change_steps`, so that it cannot forget one sort of step. Pure.
 """
@@ -14,9 +14,15 @@ from .fault_spec import FAULT_KEYS, FaultSpec
 from .file import CAMPAIGN_KEYS, Campaign
 from .shared_state import INPUT_KEYS, BoardInput
 from .waits import WAIT_KEYS, Wait
-from .workload import OPERATION_KEYS, PlannedOperation
+from .workload import LOAD_PERIOD_KEYS, OPERATION_KEYS, LoadPeriod, PlannedOperation
 
-KEYS_BY_SORT = {FaultSpec: FAULT_KEYS, PlannedOperation: OPERATION_KEYS, Wait: WAIT_KEYS, BoardInput: INPUT_KEYS}
+KEYS_BY_SORT = {
+    FaultSpec: FAULT_KEYS,
+    PlannedOperation: OPERATION_KEYS,
+    LoadPeriod: LOAD_PERIOD_KEYS,
+    Wait: WAIT_KEYS,
+    BoardInput: INPUT_KEYS,
+}
 Step = Any  # one of these sorts, whose `at_s` is a number
 
 
@@ -29,6 +35,9 @@ def change_steps(campaign: Campaign, change: Callable[[Step], Step | None]) -> C
 
     faults = change_all(campaign.faults)
     operations = change_all(campaign.workload.operations)
+    if campaign.workload.loads:
+        workload = campaign.workload.with_loads(change_all(campaign.workload.loads), campaign.protocols)
+        campaign = replace(campaign, workload=workload)
     waits = change_all(campaign.waits)
     under_test = campaign.under_test
     if under_test is not None:
@@ -77,7 +86,7 @@ def move_steps(campaign: Campaign, new_time: Callable[[float], float]) -> Campai
             return round(new_time(step.at_s + span_s) - new_time(step.at_s), 3)
 
         moved = replace(step, at_s=round(new_time(step.at_s), 3))
-        if isinstance(step, FaultSpec):
+        if isinstance(step, FaultSpec | LoadPeriod):
             return replace(moved, for_s=new_span(step.for_s))
         if isinstance(step, PlannedOperation):
             return replace(moved, again={board: new_span(after_s) for board, after_s in step.again.items()})
@@ -93,6 +102,8 @@ def cut_steps(campaign: Campaign, from_s: float, until_s: float, faults: Iterabl
     """
 
     def cut(step: Step) -> Step | None:
+        if isinstance(step, LoadPeriod) and step.at_s < from_s < step.at_s + step.for_s:
+            step = LoadPeriod(from_s, round(step.at_s + step.for_s - from_s, 3))
         still_acts = isinstance(step, BoardInput) and step.is_lasting
         if step.at_s > until_s or (step.at_s < from_s and not still_acts):
             return None

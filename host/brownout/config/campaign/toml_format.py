@@ -15,7 +15,7 @@ from .board_settings import BOUND_KEYS, TIMING_KEYS
 from .fault_spec import FAULT_KEYS
 from .file import CAMPAIGN_KEYS, CHECK_KEYS, Campaign, CampaignPart, CheckLimits, FaultSpec
 from .network import LINK_KEYS
-from .workload import OPERATION_KEYS, SCRIPTED_WORKLOAD_KEYS, WORKLOAD_KEYS, WorkloadPlan
+from .workload import LOAD_KEYS, LOAD_PERIOD_KEYS, OPERATION_KEYS, SCRIPTED_WORKLOAD_KEYS, WORKLOAD_KEYS, WorkloadPlan
 
 
 def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool = False) -> str:
@@ -89,6 +89,7 @@ def _list_step_tables(campaign: Campaign, is_compact: bool) -> dict[str, list[di
     return {
         "step": [step.to_table() for step in campaign.steps],
         "operation": [OPERATION_KEYS.values_of(entry, *always) for entry in campaign.workload.operations],
+        "load": [LOAD_PERIOD_KEYS.values_of(period) for period in campaign.workload.loads],
         "fault": faults,
         "wait": [wait.to_table() for wait in campaign.waits],
     }
@@ -119,7 +120,8 @@ def _workload_toml_values(workload: WorkloadPlan) -> dict[str, Any]:
     values = WORKLOAD_KEYS.values_of(workload, *WORKLOAD_KEYS.without("is_brief", "until_served"))
     if workload.operations and workload.keys == WorkloadPlan.keys:
         del values["keys"]
-    return {name: values.get(name) for name in (SCRIPTED_WORKLOAD_KEYS if workload.operations else values)}
+    scripted_keys = (*SCRIPTED_WORKLOAD_KEYS, *(LOAD_KEYS if workload.loads else ()))
+    return {name: values.get(name) for name in (scripted_keys if workload.operations else values)}
 
 
 def _fault_toml_values(fault: FaultSpec) -> dict[str, Any]:

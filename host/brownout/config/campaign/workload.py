@@ -1,9 +1,9 @@
-"""The [workload] and [[operation]] tables of a campaign: what its clients do. Must not know any rig."""
+"""The [workload], [[operation]] and [[load]] tables of a campaign: what its clients do. Must not know any rig."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
@@ -53,6 +53,12 @@ SCRIPTED_WORKLOAD_KEYS = (
     "is_brief",
     "until_served",
 )
+# With [[load]] tables, a script may have these too.
+LOAD_KEYS = (
+    *("clients", "operations_per_s", "mix", "rumours_per_s", "deletes"),
+    *("odd", "long_values", "ebb", "spare_clients"),
+)
+ANY_CLIENT = 0  # the `client` of an operation that waits for no other
 MAX_RESEND_DELAY_S = 86_400  # the longest delay before a request is repeated
 GOSSIP = Need("the protocol `gossip`", lambda use: "gossip" in use.campaign.protocols)
 RUMOURS = Need("gossip updates", lambda use: use.campaign.workload.rumours_per_s)
@@ -77,8 +83,8 @@ class PlannedOperation:
     # fmt: off
     at_s: float = declare(seconds_in(0, MAX_DURATION_S),
         "the start, counted from that of the campaign; later if the client is still busy", stretch=TIME)
-    client: int = declare(integer_in(1, 31),
-        "the client that sends it")
+    client: int = declare(integer_in(ANY_CLIENT, 31),
+        "the client that sends it; with 0, any further client that is free")
     operation: str = declare(TEXT,
         "`put`, `get` or `cas` (compare and set) on the replicated log; `write`, `read` or `delete` on the gossip "
         "store; or another protocol's operation")
@@ -99,6 +105,16 @@ class PlannedOperation:
         "after the start", dict, stretch=TIME)
     only: bool = declare(BOOLEAN, "whether the request goes to no other boards than those in `boards`",
         False, needs=Need("`boards`", lambda use: "boards" in use.table))
+    # fmt: on
+
+
+@dataclass(frozen=True)
+class LoadPeriod:
+    # fmt: off
+    at_s: float = declare(seconds_in(0, MAX_DURATION_S),
+        "when the load begins, counted from the start of the campaign", stretch=TIME)
+    for_s: float = declare(seconds_in(0, MAX_DURATION_S),
+        "how long it lasts; it ends with the campaign at the latest", stretch=TIME)
     # fmt: on
 
 
@@ -131,6 +147,7 @@ class WorkloadPlan:
         "how long a client waits for an answer, including retries. The final reads use `progress_within_s` instead. "
         "With the protocol `work`, the default is eight times its usual time to confirm", 5.0, stretch=TIME)
     operations: tuple[PlannedOperation, ...] = ()  # if there are any, clients do only these
+    loads: tuple[LoadPeriod, ...] = ()  # except that the random load goes on beside them in these periods
     odd: float = declare(SHARE,
         "the share of operations, during the full load, that test an edge case: an empty or maximum-length value, a "
         "new client, or a repeated old request", 0.0)
@@ -174,13 +191,22 @@ class WorkloadPlan:
     def has_random_load(self) -> bool:
         return self.has_load and not self.operations
 
+    def with_loads(self, loads: Iterable[LoadPeriod], protocols: Sequence[str]) -> WorkloadPlan:
+        """The same script with these periods of load. Without any, LOAD_KEYS get the values that its file implies."""
+        if loads := tuple(loads):
+            return replace(self, loads=loads)
+        defaults = {name: getattr(WorkloadPlan(), name) for name in LOAD_KEYS}
+        defaults["mix"] = workloads.default_mix(self.model, tuple(protocols))
+        defaults["rumours_per_s"] *= "gossip" in protocols
+        return replace(self, loads=(), **defaults)
+
     def operation_spec(self, operation: str) -> ClientOperation:
         return workloads.operation_definition(self.model, operation)
 
     def to_json(self) -> dict[str, Any]:
         """A campaign without the newest keys keeps the plan that earlier releases gave it."""
         document = asdict(self)
-        for name in ("around_faults_per_s", "onset_per_s", "quiet_heals"):
+        for name in ("around_faults_per_s", "onset_per_s", "quiet_heals", "loads"):
             if not document[name]:
                 del document[name]
         for entry in document["operations"]:
@@ -194,18 +220,24 @@ class WorkloadPlan:
         operations = (
             PlannedOperation(**{**entry, "boards": tuple(entry["boards"])}) for entry in document.get("operations", ())
         )
-        return cls(**{"spare_clients": 0, **document, "operations": tuple(operations)})
+        loads = (LoadPeriod(**entry) for entry in document.get("loads", ()))
+        return cls(**{"spare_clients": 0, **document, "operations": tuple(operations), "loads": tuple(loads)})
 
 
 OPERATION_KEYS = TableKeys(CAMPAIGN_FILE, "[[operation]]",
     "One scripted request of a client. A campaign with such tables has no "
-    "random load.", keys_of(PlannedOperation)).with_defaults(client=1)  # fmt: skip
+    "random load, except during a `[[load]]`.", keys_of(PlannedOperation)).with_defaults(client=1)  # fmt: skip
+
+
+LOAD_PERIOD_KEYS = TableKeys(CAMPAIGN_FILE, "[[load]]",
+    "A period in which a campaign with `[[operation]]` tables also has the random load of `[workload]`.",
+    keys_of(LoadPeriod))  # fmt: skip
 
 
 WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
     " tables, this table may have only `operation_timeout_s`, `model`, `consistency`, `availability`,"
-    " `keys` (for generated values), `is_brief` and `until_served`.",
+    " `keys` (for generated values), `is_brief` and `until_served`; with `[[load]]`, also the keys of the random load.",
     keys_of(WorkloadPlan)).with_defaults(quiet_heals=USUAL_QUIET_HEALS)  # fmt: skip
 
 
@@ -216,8 +248,15 @@ def read_workload(
     table = document.get_table("workload", {})
     model = _read_workload_model(table, protocols)
     operations = _read_operations(document, duration_s, model, protocols)
+    loads = tuple(
+        LoadPeriod(**LOAD_PERIOD_KEYS.read(entry, at_s=seconds_in(0, duration_s)))
+        for entry in document.get_table_array("load")
+    )
+    if loads and not operations:
+        allowed = "beside [[operation]] tables; without those, the load lasts for the whole campaign"
+        raise document.make_error("load", "this campaign has no script", allowed)
     if operations:  # clients do these and nothing else
-        table.reject_unknown_keys(*SCRIPTED_WORKLOAD_KEYS)
+        table.reject_unknown_keys(*SCRIPTED_WORKLOAD_KEYS, *(LOAD_KEYS if loads else ()))
     keys = WORKLOAD_KEYS.with_defaults(operation_timeout_s=max(WorkloadPlan.operation_timeout_s, answer_s))
     # Without gossip any value is accepted, and draws a warning.
     types = {} if "gossip" in protocols else {"rumours_per_s": ValueType("anything")}
@@ -231,7 +270,7 @@ def read_workload(
     is_idle = not (operations or model or (values["clients"] and values["operations_per_s"]))
     usual_mix = {} if is_idle and PROGRAM in protocols else workloads.default_mix(model, protocols)
     values |= {"mix": mix or usual_mix, **dict.fromkeys(types, 0.0)}
-    workload = WorkloadPlan(**values, operations=operations)
+    workload = WorkloadPlan(**values, operations=operations, loads=loads)
     keeps_trace = is_saved or any(name in document for name in TABLES_OF_SHRUNK_CAMPAIGNS)
     if not workload.has_random_load or (keeps_trace and "quiet_heals" not in table):
         return replace(workload, quiet_heals=0.0)

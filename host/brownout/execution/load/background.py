@@ -46,6 +46,10 @@ class RumourClients(RequestSource):
         if plan.rumours_per_s > 0 and not plan.operations:
             self._schedule_next_rumour(now_s)
 
+    def start_beside_script(self, now_s: float) -> None:
+        if self._loop.plan.rumours_per_s > 0:
+            self._schedule_next_rumour(now_s)
+
     def _schedule_next_rumour(self, after_s: float) -> None:
         due_s = after_s + self._rumour_random.expovariate(
             self._load_pattern.request_rate(self._loop.plan.rumours_per_s, self._loop.elapsed_s())
@@ -84,7 +88,7 @@ class RumourClients(RequestSource):
 
     def _read_as_witness(self, key: str, board: str, due_s: float) -> None:
         """Reads a gossip key while its last write spreads."""
-        if self._loop.is_draining:
+        if self._loop.is_draining or self._loop.is_between_loads:
             return
         if self._idle_witness_slots:
             slot = self._idle_witness_slots.pop()

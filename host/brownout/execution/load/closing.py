@@ -43,7 +43,10 @@ class ClosingClients:
             return planned_final_reads(plan.model, self._loop.protocols, numbered_keys(plan.keys))
         names = supported_operations(plan.model, self._loop.protocols) if plan.model else LOG_OPERATIONS
         keys = sorted({entry.key for entry in plan.operations if entry.operation in names})
-        return [(name, key) for name in names if self._loop.operation_spec(name).closing for key in keys]
+        reads = [(name, key) for name in names if self._loop.operation_spec(name).closing for key in keys]
+        if plan.loads and plan.mix:
+            reads += planned_final_reads(plan.model, self._loop.protocols, numbered_keys(plan.keys))
+        return list(dict.fromkeys(reads))
 
     def _start_final_reads(
         self, reads: Sequence[tuple[str, str, str | None, list[str]]], timeout_s: float, purpose: str, results: Inbox

@@ -54,6 +54,12 @@ class RandomClients(RequestSource):
         for slot in self._loop.pool.campaign_slots.values():
             self._schedule_next_operation(ClientSchedule(slot, now_s))
 
+    def start_beside_script(self, now_s: float) -> None:
+        if self._plan.operations_per_s <= 0 or not self._plan.mix:
+            return
+        for number in range(self._plan.clients):
+            self._schedule_next_operation(ClientSchedule(self._loop.pool.create_slot(f"load {number}"), now_s))
+
     # When the next operation begins.
 
     def _schedule_next_operation(self, schedule: ClientSchedule, has_expired: bool = False) -> None:
@@ -94,7 +100,7 @@ class RandomClients(RequestSource):
         task, latest = self._loop.task, schedule.latest
         if self._loop.is_draining or schedule not in self._overdue_schedules:
             return
-        if self._loop.is_silent:
+        if self._loop.is_silent or self._loop.is_between_loads:
             self._overdue_schedules.remove(schedule)
             self._schedule_next_operation(schedule)
             return

@@ -103,6 +103,7 @@ class RequestLoop:
         self.is_draining = False  # the load is over, and sources start no more operations
         self.is_rig_away: Callable[[], bool] = lambda: False
         self.is_silent = False  # a quiet heal is under way
+        self.is_between_loads = False  # a script has turned the random load off
         self.is_healed = False  # no further fault will come
         self.preferred_board: str | None = None
         self.zero_s = 0.0  # the campaign's time zero, by the task's clock
@@ -144,7 +145,7 @@ class RequestLoop:
 
     def should_pause(self) -> bool:
         """While it is true, the random load skips its turns."""
-        return self.is_silent or self.is_rig_away()
+        return self.is_silent or self.is_between_loads or self.is_rig_away()
 
     def begin_silence(self) -> None:
         """From now on no request is sent again, and sources start none that makes boards talk."""
@@ -167,6 +168,11 @@ class RequestLoop:
         value = None if spec.value is None else spec.value(context, key)
         expected = None if spec.expected is None else spec.expected(context, key)
         return name, key, value, expected
+
+    @property
+    def pending_count(self) -> int:
+        """How many operations are in progress. It may be read from any task."""
+        return len(self._pending_operations)
 
     def elapsed_s(self) -> float:
         return self.task.now_s() - self.zero_s

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from ...config.campaign.workload import PlannedOperation
+from ...config.campaign.workload import ANY_CLIENT, PlannedOperation
 from ...protocols.operations import OperationContext
 from ..closing_requests import iter_closing_requests
 from .requests import PendingOperation, RequestLoop
@@ -34,6 +34,7 @@ class ScriptedClients(RequestSource):
         self.times_own_script = True  # False: each scripted request waits for `queue_request`
         self._script_by_client = {number: ClientScript(slot) for number, slot in loop.pool.campaign_slots.items()}
         self._scripts = list(self._script_by_client.values())
+        self._spare_scripts: list[ClientScript] = []  # for the operations of ANY_CLIENT
         self._start_s = 0.0
 
     def start(self, now_s: float) -> None:
@@ -45,6 +46,9 @@ class ScriptedClients(RequestSource):
             client_operations = [entry for entry in timed_operations if entry.client == number]
             script.operations = deque(sorted(client_operations, key=lambda entry: entry.at_s))
             self._schedule_next_operation(script)
+        for entry in timed_operations:
+            if entry.client == ANY_CLIENT:
+                self._loop.task.call_at(now_s + entry.at_s, partial(self._start_with_spare_client, entry))
 
     def go_on_after_script(self) -> None:
         """Makes new requests like the scripted ones, each as a new client, until the load is stopped."""
@@ -78,6 +82,9 @@ class ScriptedClients(RequestSource):
         """Has a scripted request sent as soon as its client is free."""
 
         def append_to_script() -> None:
+            if entry.client == ANY_CLIENT:
+                self._start_with_spare_client(entry)
+                return
             script = self._script_by_client[entry.client]
             script.operations.append(entry)
             if script.has_ended:
@@ -93,6 +100,14 @@ class ScriptedClients(RequestSource):
             entry, task = script.operations.popleft(), self._loop.task
             due_s = self._start_s + entry.at_s if self.times_own_script else 0.0
             task.call_at(max(due_s, task.now_s()), partial(self._start_operation, script, entry))
+
+    def _start_with_spare_client(self, entry: PlannedOperation) -> None:
+        """Spare clients are made only when needed, so a script's length does not change the ids of its clients."""
+        script = next((script for script in self._spare_scripts if not script.slot.is_busy), None)
+        if script is None:
+            script = ClientScript(self._loop.pool.create_slot(f"scripted spare {len(self._spare_scripts)}"))
+            self._spare_scripts.append(script)
+        self._start_operation(script, entry)
 
     def _start_operation(self, script: ClientScript, entry: PlannedOperation) -> None:
         loop, slot = self._loop, script.slot

@@ -11,7 +11,7 @@ import random
 from collections import Counter
 from dataclasses import dataclass, field
 
-from ...config.campaign.workload import WorkloadPlan
+from ...config.campaign.workload import ANY_CLIENT, WorkloadPlan
 from ...history.types import Operation
 from ...protocols.operations import OperationContext
 
@@ -47,7 +47,8 @@ class ClientPool:
         self._last_earlier_process = 0
         self._client_ids = itertools.count(first_client)
         self._process_ids = itertools.count()
-        numbers = sorted({entry.client for entry in plan.operations}) or range(plan.clients)
+        scripted_numbers = sorted({entry.client for entry in plan.operations} - {ANY_CLIENT})
+        numbers = scripted_numbers if plan.operations else range(plan.clients)
         self.campaign_slots = {number: self.create_slot(f"client {number}") for number in numbers}
 
     def create_slot(self, name: str, is_gossip: bool = False) -> ClientSlot:

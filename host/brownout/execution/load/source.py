@@ -15,6 +15,9 @@ class RequestSource:
     def start(self, now_s: float) -> None:
         """Called when the load begins. The source ends by itself, once the loop `is_draining`."""
 
+    def start_beside_script(self, now_s: float) -> None:
+        """Called when the first of a script's periods of load begins. Between them, the loop `should_pause`."""
+
     def recall(self, operation: Operation) -> None:
         """Called before `start` in a resumed run, with each operation from before the break."""
 

@@ -36,7 +36,7 @@ class ClientScriptInjector(ScriptInjector):
         waits: Sequence[Wait],
         duration_s: float,
     ) -> None:
-        moments = list_moments(faults, workload.plan.operations, waits, duration_s)
+        moments = list_moments(faults, workload.plan.operations, waits, duration_s, workload.plan.loads)
         super().__init__(testbed, faults, record, start_ns, moments)
         self._workload = workload
         self._requests = ScriptedRequests(workload, self._notify)
@@ -77,6 +77,8 @@ class ClientScriptInjector(ScriptInjector):
             self._requests.send(index)
         for index, board in moment.repeats:
             self._requests.repeat(index, board)
+        if moment.load_change:
+            self._workload.switch_load(moment.load_change)
         if moment.starts or moment.requests:
             self.note_outlasted_faults(f"the step at {moment.at_s:g} s")
 

@@ -8,7 +8,7 @@ from typing import Protocol
 
 from ...config.campaign.slow_boots import planned_end_s
 from ...config.campaign.waits import Wait
-from ...config.campaign.workload import PlannedOperation
+from ...config.campaign.workload import LoadPeriod, PlannedOperation
 from ...config.faults.kinds import FOR_GOOD, KINDS, OFF_WHEN_TRIGGERED
 from ...config.faults.planned import PlannedFault
 
@@ -29,16 +29,21 @@ class Moment:
     starts: list[PlannedFault] = field(default_factory=list)
     requests: list[int] = field(default_factory=list)
     repeats: list[tuple[int, str]] = field(default_factory=list)  # a request, and the board that gets it again
+    load_change: int = 0  # the periods of random load that begin, less those that end
     waits: list[Wait] = field(default_factory=list)
     counted_waits: list[Wait] = field(default_factory=list)  # those whose messages count from this moment on
 
     @property
     def only_waits(self) -> bool:
-        return not (self.ends or self.starts or self.requests or self.repeats)
+        return not (self.ends or self.starts or self.requests or self.repeats or self.load_change)
 
 
 def list_moments(
-    faults: Sequence[PlannedFault], requests: Sequence[TimedRequest], waits: Sequence[Wait], duration_s: float
+    faults: Sequence[PlannedFault],
+    requests: Sequence[TimedRequest],
+    waits: Sequence[Wait],
+    duration_s: float,
+    loads: Sequence[LoadPeriod] = (),
 ) -> list[Moment]:
     """The first moment is always at 0 s. Requests that are due after `duration_s` come at that time."""
     moments_by_time = {0.0: Moment(0.0)}
@@ -56,6 +61,9 @@ def list_moments(
         if isinstance(request, PlannedOperation):
             for board, delay_s in request.again.items():
                 moment_at(min(duration_s, request.at_s + delay_s)).repeats.append((index, board))
+    for period in loads:
+        moment_at(min(duration_s, period.at_s)).load_change += 1
+        moment_at(min(duration_s, period.at_s + period.for_s)).load_change -= 1
     for wait in dict.fromkeys(waits):
         moment_at(wait.at_s).waits.append(wait)
 

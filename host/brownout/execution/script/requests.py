@@ -58,6 +58,10 @@ class ScriptedRequests:
         pending = self._sent.get(index)
         return pending.operation if pending is not None and pending.has_ended else None
 
+    def count_pending(self) -> int:
+        """How many have been sent, and have not ended."""
+        return sum(not pending.has_ended for pending in list(self._sent.values()))
+
     def forget_awaited(self) -> None:
         self._awaited.clear()
 

@@ -412,12 +412,16 @@ def choose_check(run: FailedRun, check: str | None) -> str:
 
 
 def _iter_explicit_campaigns(run: FailedRun, run_plan: Plan) -> Iterator[Campaign]:
-    if run_plan.waits:  # the times at which its steps came say less than its script does
+    # The times at which its steps came say less than its script does, but a random load shrinks only once it is listed.
+    has_loads = bool(run_plan.workload.get("loads"))
+    if run_plan.waits and not has_loads:
         yield make_planned_campaign(run, run_plan)
     for include_after_heal, spread_clients in EXPLICIT_VARIANTS:
         yield make_explicit_campaign(
             run, run_plan, include_after_heal=include_after_heal, spread_clients=spread_clients
         )
+    if has_loads:
+        yield make_planned_campaign(run, run_plan)
 
 
 def _find_failing_window(
@@ -510,7 +514,8 @@ def _shrink_exact_record(
         oracle.skip_examination_if_needless(campaign)
         shrinker = RecordShrinker(oracle, campaign, progress)
         shrinker.run()
-        if not campaign.workload.operations and (listed := _list_operations(run, oracle, shrinker.campaign)):
+        is_random = shrinker.campaign.workload.loads or not campaign.workload.operations
+        if is_random and (listed := _list_operations(run, oracle, shrinker.campaign)):
             RecordShrinker(oracle, listed, progress).run()
     return campaign
 

@@ -164,6 +164,10 @@ class CampaignShrinker:
 
     def _remove_operations(self) -> None:
         """Removes operations, but keeps at least one: a campaign that lists none generates a random load."""
+        for period in self.campaign.workload.loads:
+            other_periods = (other for other in self.campaign.workload.loads if other != period)
+            workload = self.campaign.workload.with_loads(other_periods, self.campaign.protocols)
+            self._accept_candidate_if_failing(replace(self.campaign, workload=workload))
         campaign = self.campaign
 
         def fails(subset: list[PlannedOperation]) -> bool:

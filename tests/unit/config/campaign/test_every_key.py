@@ -41,6 +41,7 @@ TABLES = list_campaign_tables() | {"under_test.ask": REQUEST_KEYS, "under_test.b
 CONTEXTS = {
     "sites": SITES,
     "operation": '[[operation]]\nat_s = 1\noperation = "cas"\nkey = "k"',
+    "load": '[[operation]]\nat_s = 1\noperation = "put"\nkey = "k"\n[[load]]\nat_s = 1\nfor_s = 1',
     "wait": '[[wait]]\nat_s = 1\nmessage = "prevote"',
     "wait.until": '[[wait]]\nat_s = 1\nuntil = "up"',
     "step": '[[step]]\nboard = "b1"\ngets = "prevote"\nsender = "b3"',
