@@ -12,12 +12,18 @@ both. Like the core, this must not wait, or touch a clock, a socket or flash.
 
 from .core import codec, const, schema
 
+FETCH_STATE = 86
 START = 87
+STATE_PAGE = 92
 STARTED = 93
 OBSERVED = 94
-MESSAGES = ((START, "brownout_start", "request:u"),)
-# STARTED: this boot knows that the campaign has begun. OBSERVED: see observations.py.
-EVENTS = ((STARTED, "brownout_started", "at_boot:o"), (OBSERVED, "brownout_observed", "changes:u text:b"))
+MESSAGES = ((FETCH_STATE, "brownout_fetch_state", "copy:u page:u"), (START, "brownout_start", "request:u"))
+# STARTED: this boot knows that the campaign has begun. STATE_PAGE, OBSERVED: see observations.py.
+EVENTS = (
+    (STATE_PAGE, "brownout_state_page", "copy:u page:u pages:u data:b"),
+    (STARTED, "brownout_started", "at_boot:o"),
+    (OBSERVED, "brownout_observed", "changes:u text:b"),
+)
 JOURNAL_STARTED = 15  # a journal key; present once the campaign has begun
 
 MAX_TIMERS = const(256)  # one more is an error
@@ -199,6 +205,9 @@ def with_hooks(protocol_class, name, only_observes):
 
 
 # Meanings, for firmware/schema.md:
+# message brownout_fetch_state: The host asks for a page of all that `observe` returns. A new number in `copy` makes the
+#   board copy its state anew.
+# event brownout_state_page: Answers `brownout_fetch_state`. If `pages` is 0, `data` says why the board cannot.
 # message brownout_start: The host says that the campaign has begun, if a user's protocol wants to know.
 # event brownout_started: The board knows that the campaign has begun. `at_boot`: it learned that in an earlier boot.
 # event brownout_observed: What `observe` returns, as the text of a Python dictionary, and the number of its `changes`

@@ -4,10 +4,12 @@ An event OBSERVED has the observation as the text of a Python dictionary, and th
 report. A value that does not fit is written as `...`. If `observe` is at fault, the text is "!" and the complaint.
 A report that had to wait ends with "#" and a hexadecimal mask of the values that changed meanwhile, by sorted name.
 The text is the same on every Python, so that a replay gives the same events.
+
+The host can also fetch the whole observation, page by page; see state_pages.py.
 """
 
-from .core import const
-from .hooks import OBSERVED
+from .core import const, schema
+from .hooks import FETCH_STATE, OBSERVED, STATE_PAGE
 
 MAX_VALUE_BYTES = const(100)
 MAX_TEXT_BYTES = const(380)
@@ -72,10 +74,16 @@ class Reporter:
         self._sends_masks = WITH_MASKS in node.config.options["brownout_observe"].values()
         self._change_count = 0  # since the last report
         self._spent_until_ms = 0  # each report uses up REPORT_INTERVAL_MS, and may borrow them from the future
+        self._copy_number = None
+        self._pages = None  # of the copy that the host is fetching
+        node.handle(FETCH_STATE, self._on_fetch)
 
     def report(self):
         """Called after each input. A change that exceeds the rate is reported at a later one."""
-        text = self._read_text()
+        try:
+            text = self._read_text()
+        except MemoryError:  # a large state must not stop a board that would have worked unobserved
+            text = b"..."
         if text != self._text:
             self._text = text
             self._change_count += 1
@@ -103,17 +111,55 @@ class Reporter:
         node = self._node
         return len(node._records) + len(node._messages) + len(node._events)
 
-    def _read_text(self):
+    def _on_fetch(self, source, kind, fields):
+        if source < schema.FIRST_CLIENT:
+            return
+        copy_number, page = fields
+        complaint = b""
+        if not page and copy_number != self._copy_number:
+            complaint = self._copy_state(copy_number)
+        data = self._pages.take(page) if copy_number == self._copy_number else None
+        if data is None:
+            self._node.emit(STATE_PAGE, (copy_number, page, 0, complaint))
+        else:
+            self._node.emit(STATE_PAGE, (copy_number, page, self._pages.count, data))
+
+    def _copy_state(self, copy_number):
+        """Returns a complaint, which is empty if it has worked."""
+        self._pages = self._copy_number = None
+        try:
+            from .state_pages import Pages
+
+            values = self._read_values()
+            if type(values) is bytes:
+                return values[1:]
+            self._pages = Pages(values)
+        except (MemoryError, RuntimeError):  # the latter: the stack is too small for its depth
+            return b"memory"
+        except TypeError as error:
+            return str(error).encode()[:MAX_VALUE_BYTES]
+        self._copy_number = copy_number
+        return b""
+
+    def _read_values(self):
+        """The observations of all protocols in one dictionary, or else "!" and a complaint."""
         values = {}
-        parts = self._parts = []
         effect_count = self._count_effects()
         for protocol in self.protocols:
             observation = protocol.observe()
             if type(observation) is not dict or [name for name in observation if type(name) is not str]:
                 return b"!did not return a dictionary of names and values"
-            values.update(observation)
-        if self._count_effects() != effect_count:
-            return b"!has an effect"
+            if len(self.protocols) == 1:
+                values = observation  # a copy would need a large block of memory
+            else:
+                values.update(observation)
+        return values if self._count_effects() == effect_count else b"!has an effect"
+
+    def _read_text(self):
+        parts = self._parts = []
+        values = self._read_values()
+        if type(values) is bytes:
+            return values
         names = sorted(values)
         # Every name is listed, with `...` at least. The values take what room is left, in the order of their names.
         room = MAX_TEXT_BYTES - sum([len(name.encode()) + 7 for name in names])

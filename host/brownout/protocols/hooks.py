@@ -18,6 +18,7 @@ from .imports import parse_or_empty
 
 START_KEY, OBSERVE_KEY = "brownout_start", "brownout_observe"  # in the `options` of config.json
 STARTED_EVENT, OBSERVED_EVENT = "brownout_started", "brownout_observed"
+STATE_PAGE_EVENT = "brownout_state_page"
 HOOKING_CODE = """
 
 try:

@@ -30,6 +30,10 @@ class BoardCommands:
         """Tells a board that the campaign has begun; see hooks.py in the firmware."""
         self.send_command(board, hooks.START, lambda number: (number,))
 
+    def request_state_page(self, board: str, copy: int, page: int) -> None:
+        """Asks a board for a page of what its protocols observe; see observations.py in the firmware."""
+        self.send_command(board, hooks.FETCH_STATE, lambda _number: (copy, page))
+
     def request_hand_over(self, board: str) -> None:
         """Asks a board to pass its turns as proposer on to others; see protocols/hand_over."""
         operation = OPERATION_IDS["hand_over"]

@@ -150,11 +150,13 @@ class HardwareGroup(Protocol):
 
 
 class FirmwareGroup(Protocol):
-    """Boards with Brownout's firmware. commands.py describes the first four methods."""
+    """Boards with Brownout's firmware. commands.py describes the first five methods."""
 
     def set_behaviour(self, board: str, behaviour: int, victims: Sequence[str]) -> None: ...
 
     def announce_start(self, board: str) -> None: ...
+
+    def request_state_page(self, board: str, copy: int, page: int) -> None: ...
 
     def request_hand_over(self, board: str) -> None: ...
 

@@ -46,6 +46,7 @@ from ...execution.recording.stream import (
 from ...hardware.transport.events import HEADER_FIELD_COUNT, decode_event_arrays, decode_events
 from ...history.folder import EVENT_BATCH_SIZE
 from ...history.types import BoardEvent
+from ...protocols.hooks import STATE_PAGE_EVENT
 from ...protocols.own_modules import copy_config, own_modules
 from ...protocols.programs.journal_store import STORE_ADDRESS, unpack_records
 from ...protocols.programs.protocol import ProgramReplica
@@ -54,7 +55,8 @@ from . import effects
 
 MAX_SILENT_BOOT_MS = 600  # a shorter boot may not have sent any of its recording
 MAX_LISTED_KEYS = 6  # listed in a message
-UNREPLAYED_EVENTS = frozenset((FLIGHT_EVENT, "boot", "trapped"))  # events that a replay does not reproduce
+# The events that a replay does not reproduce. A state's pages have the board's own floats, and its order of keys.
+UNREPLAYED_EVENTS = frozenset((FLIGHT_EVENT, "boot", "trapped", STATE_PAGE_EVENT))
 MESSAGE_ENTRY_KINDS = frozenset((RECEIVED, REFUSED))
 SEQUENCE_INDEX, NOW_MS_INDEX, KIND_INDEX = 1, 2, 4  # indexes into an event's array
 SHELL_EVENT_FIELDS = ("?",)  # placeholder for the fields of an event that the shell reported
