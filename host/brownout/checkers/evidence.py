@@ -94,6 +94,10 @@ def _list_as_json(sources: Iterable[EvidenceSource]) -> list[Mapping[str, Any]]:
     return [entry for entry in map(evidence_to_json, sources) if entry is not None]
 
 
+class UnusedRule(Check):
+    """The result of a general check about a part of the protocol that a test has left alone. It is not tested."""
+
+
 class Findings:
     """Collects what one checker finds. `check` turns it into a result: invalid outranks unknown, then valid."""
 
@@ -107,6 +111,7 @@ class Findings:
         self.metrics: dict[str, Any] = {}
         self.can_rule_out_loss = False  # a check sets this if any lost data would be among its findings
         self._added_kinds: set[str] = set()
+        self._added_checks: list[Check] = []
         self._measures: dict[str, Measure] = {}
         self._findings_by_verdict: dict[Verdict, list[Finding]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
         # (verdict, index among its findings) -> its cause, or the earliest finding of the check that was added there
@@ -278,6 +283,7 @@ class Findings:
 
     def add(self, *checks: Check) -> None:
         """Adds the findings of other checks."""
+        self._added_checks += checks
         for check in checks:
             self._measures |= {name: dict(measure) for name, measure in check.measures.items()}
             if check.verdict is not Verdict.VALID:
@@ -316,9 +322,19 @@ class Findings:
                     finding_count=count_findings(findings),
                     rules_out_loss=rules_out_loss,
                 )
-        return Check(
+        result = Check(
             self.name, Verdict.VALID, fine, [], self.metrics, measures=self._measures, rules_out_loss=rules_out_loss
         )
+        return self._name_unused_rules(result)
+
+    def _name_unused_rules(self, result: Check) -> Check:
+        """A pass says which of the added checks had nothing to test. If none had anything, it is not tested itself."""
+        unused_text = "; ".join(check.detail for check in self._added_checks if isinstance(check, UnusedRule))
+        if not unused_text:
+            return result
+        if any(check.tested for check in self._added_checks):
+            return replace(result, detail=f"{result.detail}; not tested: {unused_text}")
+        return UnusedRule(**vars(replace(result, detail=unused_text, tested=False, rules_out_loss=False)))
 
     def _find_earliest(self, verdict: Verdict, findings: Sequence[Finding]) -> tuple[Finding, Mapping[str, Any] | None]:
         """The finding whose last piece of evidence is the earliest, and its location; None if none has a time."""

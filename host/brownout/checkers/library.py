@@ -5,6 +5,7 @@ Each returns a Check. `Findings.add` combines several.
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
 from typing import Any
 
 from ..history.finding_kinds import FindingKind
@@ -12,8 +13,8 @@ from ..history.types import BoardEvent, Check
 from ..util.plurals import format_count
 from . import durability, register
 from .analysis.run.run import Run
-from .analysis.run.verdict_part import EVENT
-from .evidence import Findings
+from .analysis.run.verdict_part import EVENT, VerdictPart
+from .evidence import Findings, UnusedRule
 from .watched_run import describe_undeclared_name
 
 REPORTER_FIELD = "teller"  # a pseudo-field: the board that reported the event
@@ -51,7 +52,7 @@ def agree(run: Run, event: str, *, by: str, on: str = "") -> Check:
                 )
                 break
     if not first_by_key:
-        _report_missing_event(run, event, findings)
+        return _judge_missing_event(run, event, [*by.split(), *on.split()], findings)
     return findings.check(f"{format_count(len(first_by_key), 'report')} of {event}, and all boards agree")
 
 
@@ -73,18 +74,27 @@ def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
         else:
             highest_by_group[group_key] = report
     if not highest_by_group:
-        _report_missing_event(run, event, findings)
+        return _judge_missing_event(run, event, [field, *by.split()], findings)
     return findings.check(f"{field} of {event} never decreased")
 
 
-def _report_missing_event(run: Run, event: str, findings: Findings) -> None:
-    undeclared = describe_undeclared_name(run, EVENT, event)
-    findings.open(f"no board reported {event}", remedy=undeclared and f"correct the name: {undeclared}")
+def _judge_missing_event(run: Run, event: str, field_names: Sequence[str], findings: Findings) -> Check:
+    """A campaign is meant to exercise its whole protocol, but a test that drives the boards may use only a part."""
+    detail, undeclared = f"no board reported {event}", describe_undeclared_name(run, EVENT, event)
+    declared_fields = None if undeclared else VerdictPart.of(run.subject).list_event_fields(run, event)
+    if run.plan.is_driven and declared_fields is not None:
+        for name in field_names:
+            _require_field(event, name, declared_fields)
+        return UnusedRule(**vars(findings.not_tested(detail)))
+    findings.open(detail, remedy=undeclared and f"correct the name: {undeclared}")
+    return findings.check(detail)
+
+
+def _require_field(event: str, name: str, field_names: Collection[str]) -> None:
+    if name != REPORTER_FIELD and name not in field_names:
+        raise ValueError(f"{event} has no field {name!r}; it has {', '.join(field_names)}, and {REPORTER_FIELD}")
 
 
 def _field_value(event: BoardEvent, name: str) -> Any:
-    if name == REPORTER_FIELD:
-        return event.board
-    if name not in event.fields:
-        raise ValueError(f"{event.kind} has no field {name!r}; it has {', '.join(event.fields)}, and {REPORTER_FIELD}")
-    return event.fields[name]
+    _require_field(event.kind, name, event.fields)
+    return event.board if name == REPORTER_FIELD else event.fields[name]

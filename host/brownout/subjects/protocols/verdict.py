@@ -7,14 +7,14 @@ from ...checkers.analysis.run.verdict_part import OPERATION, VerdictPart
 from ...config.campaign.planner import load_custom_code
 from ...history.types import Outcome
 from ...protocols import registry
-from ...protocols.hooks import OBSERVED_EVENT, STARTED_EVENT
+from ...protocols.hooks import OBSERVED_EVENT, STARTED_EVENT, STATE_PAGE_EVENT
 from .subject import Replicas
 
 # The firmware reports these around any protocol, even one that does nothing.
 ROUTINE_EVENTS = frozenset(
     (
         *("boot", "file", "connected", "metrics", "described", "digest", "flight", "left_out", "waited"),
-        *(STARTED_EVENT, OBSERVED_EVENT),
+        *(STARTED_EVENT, OBSERVED_EVENT, STATE_PAGE_EVENT),
     )
 )
 
@@ -26,6 +26,10 @@ class ReplicasVerdict(Replicas, VerdictPart):
         if sort == OPERATION:
             return list(registry.protocol_operations(protocols))
         return registry.list_event_names(protocols)
+
+    def list_event_fields(self, run: Run, event: str) -> list[str] | None:
+        rows = (row for row in registry.EVENTS.values() if row[1] == event)
+        return next(([column.partition(":")[0] for column in row[2].split()] for row in rows), None)
 
     def were_boards_idle(self, run: Run) -> bool:
         if not run.by_kind or not ROUTINE_EVENTS.issuperset(run.by_kind):
