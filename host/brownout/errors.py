@@ -70,6 +70,14 @@ class RunSupersededError(CannotResumeError):
     """A run cannot go on because somebody has asked for something else since its break."""
 
 
+class UnsupportedFaultError(UsageError):
+    """The rig cannot cause a fault that another rig could. reason: says only that, without advice for a campaign."""
+
+    def __init__(self, message: str, reason: str = "") -> None:
+        super().__init__(message)
+        self.reason = reason or message
+
+
 class NotSimulatedError(UsageError):
     """A user's firmware has done something that needs real time."""
 

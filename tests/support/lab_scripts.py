@@ -1,9 +1,14 @@
 """Tests as users write them for the fixture `lab`, and scripts that a seed draws."""
 
+import json
 from pathlib import Path
 from random import Random
 
 PUMPS = Path(__file__).parent / "pumps" / "pumps.toml"
+ACTIONS = (
+    *("ask", "ask", "send", "send", "wait", "load", "load", "sleep"),
+    *("off", "on", "cycle", "partition", "timed", "open", "heal"),
+)
 SENSOR_PROGRAM = """
 import time
 print("starting")
@@ -28,6 +33,10 @@ back_within_s = 20
 """
 
 
+def read_trace(result):
+    return json.loads((result.folder / "manifest.json").read_text())["trace_hash"]
+
+
 def write_sensor(folder, program=SENSOR_PROGRAM):
     (folder / "sensor").mkdir()
     (folder / "sensor" / "main.py").write_text(program)
@@ -50,6 +59,15 @@ def fail_over(lab):
     return took_s, agreed_s
 
 
+def send_under_load(lab):
+    assert lab.request("b1", "put", key="mine", value="old").ok
+    with lab.load():
+        calls = [lab.send(board, "cas", key="mine", expected="old", value=board) for board in ("b2", "b4")]
+        lab.power.cycle("b5")
+        assert sorted(call.wait().status for call in calls) == ["mismatch", "ok"]
+        lab.sleep(0.5)
+
+
 def restart_sensor(lab):
     lab["b1"].expect("alive 3")
     lab.power.cycle("b1")
@@ -63,13 +81,22 @@ def restart_sensor(lab):
 def run_drawn_script(lab, seed, operations):
     """Like a user, it looks at the boards to choose its next step."""
     random = Random(f"script {seed}")
-    off_boards, faults = set(), []
-    for _ in range(random.randint(0, 8)):
+    off_boards, faults, calls, loads = set(), [], [], []
+    for _ in range(random.randint(0, 10)):
         on_boards = [board for board in lab.boards if board not in off_boards]
         board = random.choice(on_boards)
-        action = random.choice(["ask", "ask", "off", "on", "cycle", "partition", "timed", "open", "heal", "sleep"])
+        action = random.choice(ACTIONS)
         if action == "ask":
             lab.request(random.choice(lab.boards), random.choice(operations), random.choice("xy"))
+        elif action == "send":
+            for _ in range(random.randint(1, 4)):
+                calls.append(lab.send(random.choice(lab.boards), random.choice(operations), random.choice("xy")))
+        elif action == "wait" and calls:
+            random.choice(calls).wait()
+        elif action == "load" and (not loads or random.random() < 0.3):
+            loads.append(lab.load())
+        elif action == "load":
+            loads.pop(random.randrange(len(loads))).stop()
         elif action == "off" and len(on_boards) > 2:
             chosen = random.sample(on_boards, random.randint(1, len(on_boards) - 2))
             lab.power.off(*chosen)

@@ -1,12 +1,15 @@
 """`Lab` and `brownout request` on boards that run in real time."""
 
 import json
+import subprocess
+import sys
 import time
 
 import pytest
-from brownout import Lab
-from cli_runner import CliSession, run_brownout_json
-from lab_scripts import PUMPS, fail_over, restart_sensor, write_sensor
+from brownout import Lab, LeftOutError
+from cli_runner import CliSession, run_brownout, run_brownout_json
+from drawn_states import draw_state, write_states
+from lab_scripts import PUMPS, fail_over, restart_sensor, send_under_load, write_sensor
 from mqtt_helpers import wait_until
 from namespace_bench import bench_fixture
 
@@ -18,6 +21,50 @@ bench = bench_fixture({"east": ["b1", "b2", "b3", "b4", "b5"]})
 def test_fail_over_on_virtual_boards(tmp_path):
     with Lab(PUMPS, rig="virtual", out=tmp_path) as lab:
         fail_over(lab)
+
+
+def test_large_state_is_the_same_on_virtual_boards_as_in_the_simulator(tmp_path):
+    compare_drawn_states([1, 2], tmp_path)
+
+
+@pytest.mark.long
+def test_many_drawn_states_are_the_same_and_can_be_replayed(tmp_path):
+    folder = compare_drawn_states(range(3, 33), tmp_path)
+    run_brownout("replay", str(folder), "--trust-code", code=0)
+
+
+def compare_drawn_states(seeds, tmp_path):
+    campaign = write_states(tmp_path)
+    for rig in ("sim", "virtual"):
+        with Lab(campaign, rig=rig, out=tmp_path) as lab:
+            for seed in seeds:
+                assert lab.request("b1", "draw", key=str(seed)).ok
+                assert lab["b1"].observe() == draw_state(seed)
+            assert lab["b2"].observe() == {}
+    return lab.result.folder
+
+
+@pytest.mark.long
+def test_board_that_cannot_supply_its_state_raises(tmp_path):
+    with Lab(write_states(tmp_path), rig="virtual", out=tmp_path) as lab:
+        assert lab.request("b1", "draw", key="huge").ok
+        with pytest.raises(LeftOutError, match="b1 has too little memory"):
+            lab["b1"].observe()
+        assert lab.request("b1", "draw", key="1").ok
+        assert lab["b1"].observe() == draw_state(1)
+        with lab.fault("unplug", select="b1"), pytest.raises(TimeoutError, match="b1 to send its state"):
+            lab["b1"].observe()
+        assert lab["b1"].observe() in (draw_state(1), {})
+
+
+@pytest.mark.long
+def test_requests_in_flight_and_load_on_virtual_boards(tmp_path):
+    with Lab(rig="virtual", out=tmp_path) as lab:
+        send_under_load(lab)
+        history = next(tmp_path.iterdir()) / "history.jsonl"
+        with lab.load():
+            line_count = history.read_text().count("\n")
+            wait_until(lambda: history.read_text().count("\n") > line_count + 20, "the load goes on by itself", 60)
 
 
 @pytest.mark.long
@@ -88,3 +135,15 @@ def test_own_protocol_by_hand(shell):
     assert json.loads(output) == {"b1": {"status": "ok", "value": "06:00"}}
     shell.run("power", "off", "b2")
     assert "no answer" in shell.run("request", "b2", "set_schedule", "s", "--campaign", str(PUMPS), code=3).stdout
+
+
+@pytest.mark.long
+def test_workers_take_turns_on_one_lab(shell, tmp_path):
+    (tmp_path / "three.toml").write_text('[campaign]\nname = "three"\nduration_s = 5\nvoters = 3\n')
+    (tmp_path / "test_it.py").write_text(
+        "import pytest\n\n@pytest.mark.lab('three.toml')\n@pytest.mark.parametrize('board', ['b1', 'b2'])\n"
+        "def test_put(lab, board):\n    assert lab.request(board, 'put').ok\n"
+    )
+    command = [sys.executable, "-m", "pytest", "-n", "2", "--rig", "lab"]
+    result = subprocess.run(command, cwd=tmp_path, env=shell.environment, capture_output=True, text=True, timeout=400)
+    assert "2 passed in" in result.stdout

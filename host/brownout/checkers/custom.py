@@ -26,6 +26,7 @@ from ..protocols.observation_rules import (
 )
 from ..protocols.reach import watch_variables
 from ..protocols.registry import error_location
+from ..util.time_limits import is_from_time_limit
 from .analysis.run.own_metrics import is_number
 from .analysis.run.run import Run
 from .dropped_findings import watch_findings
@@ -123,7 +124,7 @@ def _get_result(run: WatchedRun, rules: ObservationRules, *, may_assert: bool) -
         result = rules.names[CHECK](run)
         return [value for _verb, value in iter_with_result(result)] if inspect.isgenerator(result) else result
     except BaseException as error:
-        if not isinstance(error, (Exception, *list_failure_types(), *list_exit_types())):
+        if not isinstance(error, (Exception, *list_failure_types(), *list_exit_types())) or is_from_time_limit(error):
             raise
         if may_assert and isinstance(error, list_failure_types()):
             return [rules.describe_failure(error)]

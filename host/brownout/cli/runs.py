@@ -100,12 +100,16 @@ def print_run_rows(rows: Sequence[Mapping[str, Any]]) -> None:
         rich_console().print(
             styled_text(f"{row['verdict']:8}", VERDICT_COLOURS.get(row["verdict"], "")),
             f"{columns}  {_format_start_time(row['started'])}",
+            *([styled_text(" test failed", VERDICT_COLOURS["failed"])] if row.get("failed_test") else []),
         )
+        if row.get("failed_test"):
+            rich_console().print(styled_text(f"         {_shorten(row['failed_test'])}", VERDICT_COLOURS["failed"]))
         if row["found"]:
-            text = (
-                row["found"] if len(row["found"]) <= MAX_FINDING_CHARS else row["found"][: MAX_FINDING_CHARS - 1] + "…"
-            )
-            rich_console().print(f"         {text}")
+            rich_console().print(f"         {_shorten(row['found'])}")
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= MAX_FINDING_CHARS else text[: MAX_FINDING_CHARS - 1] + "…"
 
 
 def _format_start_time(started: str | None) -> str:

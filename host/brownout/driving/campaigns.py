@@ -8,11 +8,14 @@ from random import Random
 from typing import Any
 
 from ..config.campaign.file import Campaign, load_campaign, parse_campaign
-from ..config.campaign.workload import SCRIPTED_WORKLOAD_KEYS, WorkloadPlan
+from ..config.campaign.workload import LOAD_KEYS, SCRIPTED_WORKLOAD_KEYS, WorkloadPlan
 from ..protocols.operations import OperationContext
 from ..util.toml_reader import TomlTable
 
-STEP_TABLES = ("fault", "nemesis", "churn", "outages", "operation", "wait", "step", "leading", "sweep", "chance")
+STEP_TABLES = (
+    *("fault", "nemesis", "churn", "outages", "operation", "load"),
+    *("wait", "step", "leading", "sweep", "chance"),
+)
 # The run lasts as long as its caller likes. The simulator reads its boards' costs for this long.
 NOMINAL_DURATION_S = 60.0
 MAX_NAME_LENGTH = 32
@@ -25,7 +28,7 @@ def load_blank_campaign(source: str | None, name: str) -> Campaign:
         written = parse_campaign(TomlTable({"campaign": {"name": name, "duration_s": NOMINAL_DURATION_S}}, "Lab()"))
     else:
         written = load_campaign(source)
-    blank = _remove_steps_and_load(written) if written.under_test is None else _remove_outages(written)
+    blank = _remove_steps(written) if written.under_test is None else _remove_outages(written)
     return replace(blank, name=name, duration_s=NOMINAL_DURATION_S, repeat=1, expects=(), is_driven=True)
 
 
@@ -37,18 +40,24 @@ def _remove_outages(campaign: Campaign) -> Campaign:
     return replace(campaign, under_test=under_test, faults=(), nemesis=None, waits=(), chance={})
 
 
-def _remove_steps_and_load(campaign: Campaign) -> Campaign:
-    """It is read anew, so that it has the same defaults as the file that the run leaves."""
+def _remove_steps(campaign: Campaign) -> Campaign:
+    """It is read anew, so that it has the same defaults as the file that the run leaves.
+
+    It keeps the description of its random load, which stays off until the run's caller turns it on.
+    """
     assert campaign.document is not None
     tables = {name: table for name, table in campaign.document.values.items() if name not in STEP_TABLES}
     workload = {key: value for key, value in tables.get("workload", {}).items() if key in SCRIPTED_WORKLOAD_KEYS}
     tables["checks"] = {**tables.get("checks", {}), "operations_at_least": 0}
-    if closing_request := _choose_closing_request(campaign.workload):
-        tables["operation"] = [closing_request]
-        tables["workload"] = {**workload, "until_served": True}
-    else:
+    closing_request = _choose_closing_request(campaign.workload)
+    if closing_request is None:
         tables["workload"] = {"clients": 0, "operations_per_s": 0, "rumours_per_s": 0}
-    return parse_campaign(TomlTable(tables, campaign.source))
+        return parse_campaign(TomlTable(tables, campaign.source))
+    tables["operation"] = [closing_request]
+    tables["workload"] = {**workload, "until_served": True}
+    blank = parse_campaign(TomlTable(tables, campaign.source))
+    load_values = {key: getattr(campaign.workload, key) for key in LOAD_KEYS}
+    return replace(blank, workload=replace(blank.workload, **load_values))
 
 
 def _choose_closing_request(workload: WorkloadPlan) -> dict[str, Any] | None:

@@ -5,6 +5,7 @@ Simulated time passes only inside the run, so whatever waits is a job that the r
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
 
 import greenlet
@@ -24,6 +25,12 @@ class Handover:
         self.result: RunResult | None = None
         self._caller = self._worker = self._run = greenlet.getcurrent()
         self.has_started = False
+        self._thread = threading.current_thread()
+
+    @property
+    def is_in_own_thread(self) -> bool:
+        """A greenlet can be resumed only by the thread that has started it."""
+        return threading.current_thread() is self._thread
 
     @property
     def is_running(self) -> bool:
@@ -37,6 +44,7 @@ class Handover:
         def keep_result() -> None:
             self.result = run()
 
+        self._thread = threading.current_thread()
         self._caller, self._run, self.has_started = greenlet.getcurrent(), greenlet.greenlet(keep_result), True
         self._run.switch()
 

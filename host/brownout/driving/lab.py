@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -15,29 +14,14 @@ from ..config.faults import kinds
 from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig, load_rig
 from ..errors import UsageError
-from ..history.types import Outcome
+from ..protocols.observation_rules import list_exit_types
 from ..runner import RunResult
 from ..util.toml_reader import short_repr
 from .campaigns import load_blank_campaign
-from .driver import Driver, format_keys, require_seconds
-from .replicas import DrivenReplicas
+from .driver import Driver, require_seconds
+from .requests import Call, Load, Reply
 
 __tracebackhide__ = True  # pytest then shows the line of the test that has failed, and not this file
-FIRST_STATE_TIMEOUT_S = 10.0  # for a board that has only just booted
-
-
-@dataclass(frozen=True)
-class Reply:
-    """How a request has ended.
-
-    ok: whether the board has carried it out.
-    status: the board's answer, such as "ok", "mismatch" or "refused". After "timeout", it may still take effect.
-    value: what the board has returned, if anything.
-    """
-
-    ok: bool
-    status: str
-    value: str | None
 
 
 class Lab:
@@ -69,11 +53,11 @@ class Lab:
         trust_switches: bool = False,
         force: bool = False,
     ) -> None:
-        blank = load_blank_campaign(None if campaign is None else str(campaign), name)
-        rig = rig if isinstance(rig, Rig) else load_rig(str(rig))
-        run = partial(
-            runner.run, blank, rig, seed, Path(out), firmware=firmware, trust_switches=trust_switches, force=force
-        )
+        blank = load_blank_campaign(None if campaign is None else _anchor_file(campaign), name)
+        rig = rig if isinstance(rig, Rig) else load_rig(_anchor_file(rig))
+        out, firmware = Path(out).absolute(), None if firmware is None else Path(firmware).absolute()
+        run = partial(runner.run, blank, rig, seed, out, firmware=firmware, trust_switches=trust_switches, force=force)
+        self._name = name
         self._driver = Driver(blank, run, trust_switches=trust_switches)
         self.power = Power(self._driver)
         """Switches boards off and on."""
@@ -89,7 +73,16 @@ class Lab:
     def __exit__(
         self, _kind: type[BaseException] | None, error: BaseException | None, _traceback: TracebackType | None
     ) -> None:
-        self._driver.finish(error)
+        try:
+            self._driver.finish(error)
+        except AssertionError:  # the report opens with this verdict anyway
+            self._driver.write_report()
+            raise
+        if isinstance(error, KeyboardInterrupt):
+            return
+        if error is not None and not isinstance(error, list_exit_types()):
+            self._driver.record_failure(self._name, error, Path.cwd())
+        self._driver.write_report()
 
     @property
     def result(self) -> RunResult | None:
@@ -121,22 +114,27 @@ class Lab:
         value: by default a generated one, if the operation takes any.
         keys: `expected="old"` for a conditional write, or `null=True` to write no value.
         """
-        driver = self._driver
-        board, session = driver.require_board(board), driver.session
-        if not isinstance(session, DrivenReplicas):
-            raise UsageError(f'unchanged firmware takes no requests; read its console with lab["{board}"].expect')
+        return self.send(board, operation, key, value, **keys).wait()
+
+    def send(self, board: str, operation: str, key: str = "k", value: str | None = None, **keys: Any) -> Call:
+        """Like `request`, but returns at once. Requests that are sent one after the other leave at the same instant.
+
+        It takes the same arguments:
+
+            calls = [lab.send(board, "put", value=board) for board in ("b1", "b2")]
+            assert all(call.wait().ok for call in calls)
+        """
         keys = {"key": key, **({} if value is None else {"value": value}), **keys}
-        try:
-            entry = session.read_request(board, operation, keys)
-        except UsageError as error:
-            raise error.with_traceback(None) from None
-        driver.take_step(partial(session.injector.ask, entry), f"ask {board}: {operation} {format_keys(keys)}")
-        driver.last_request_s = driver.now_s
-        ended = session.injector.find_last_operation()
-        assert ended is not None
-        reply = Reply(ended.outcome is Outcome.OK, str(ended.status), ended.result)
-        driver.note_outcome(reply.status if reply.value is None else f"{reply.status} {reply.value!r}")
-        return reply
+        return Call(self._driver, self._driver.require_board(board), operation, keys)
+
+    def load(self) -> Load:
+        """Turns on the random load of the campaign's [workload], until the end of a `with` block.
+
+        with lab.load():
+            lab.power.cycle("b2")
+            lab.sleep(2)
+        """
+        return Load(self._driver)
 
     # Faults.
 
@@ -156,7 +154,8 @@ class Lab:
 
     def heal(self) -> None:
         """Ends all faults, and waits for those that have a duration. Returns once restarted boards are back."""
-        self._driver.heal(list(self._driver.session.injector.faults))
+        if not self._driver.is_finished:
+            self._driver.heal(list(self._driver.session.injector.faults))
 
     # Time.
 
@@ -178,7 +177,8 @@ class Lab:
         """
         if not callable(condition):
             raise UsageError(f"wait_until got {short_repr(condition)}; allowed: a function, such as lambda: lab.leader")
-        return self._driver.wait(condition, timeout_s, "the condition", quotes_value=True)
+        _value, took_s = self._driver.wait(condition, timeout_s, "the condition", "it last gave {!r}".format)
+        return took_s
 
     def wait_until_agreed(self, timeout_s: float = 10.0) -> float:
         """Waits until all boards that have power hold the same state. Returns the seconds that this took.
@@ -205,11 +205,7 @@ class Fault:
     def __exit__(
         self, _kind: type[BaseException] | None, error: BaseException | None, _traceback: TracebackType | None
     ) -> None:
-        if isinstance(error, KeyboardInterrupt) or not self._driver.handover.is_running:
-            return  # the run heals it
-        if error is not None:
-            self._driver.explain(error)
-        self.heal()
+        self._driver.leave_block(error, self.heal)
 
 
 class Power:
@@ -227,6 +223,8 @@ class Power:
 
     def on(self, *boards: str) -> None:
         """Gives these boards power again. Unless they run unchanged firmware, it returns once they are connected."""
+        if self._driver.is_finished:  # the end of the run has switched them on
+            return
         cuts = self._list_cuts(boards)
         if others := sorted({board for cut in cuts for board in cut.boards} - set(boards)):
             raise UsageError(f"one fault keeps {', '.join(others)} off too; name all of its boards, or heal it")
@@ -261,37 +259,30 @@ class Board:
     def observe(self) -> dict[str, Any]:
         """What `observe` of your protocol returns. For unchanged firmware, the values of its `state`, by their keys.
 
-        Raises UsageError if the board is off.
+        It is the whole state at one instant. Raises UsageError if the board is off, LeftOutError if it has too little
+        memory to supply its state, and TimeoutError if it does not answer.
         """
-        driver, session = self._driver, self._driver.session
-        if not session.is_on(self.name):
-            raise UsageError(f"{self.name} is off, so it has no state")
-        # A real board's answer may overtake its report of what the request has changed.
-        if session.plan.rung != "sim":
-            driver.pass_time(max(0.0, driver.last_request_s + session.find_report_delay_s() - driver.now_s))
-        if session.observe(self.name) is None:
-            what = f"{self.name} to show its state"
-            driver.wait(lambda: session.observe(self.name) is not None, FIRST_STATE_TIMEOUT_S, what)
-        return session.observe(self.name) or {}
+        return self._driver.observe(self.name)
 
     def expect(self, pattern: str | re.Pattern[str], timeout_s: float = 10.0) -> re.Match[str]:
         """For unchanged firmware: waits for a console line in which this regular expression is found.
 
         It reads on after the line that the last call has found, or from the start of the board's last fault. Raises
-        TimeoutError after `timeout_s`.
+        TimeoutError after `timeout_s`, and then has consumed nothing.
         """
-        session = self._driver.session
+        consoles = self._driver.session.require_consoles()
         try:
             compiled = re.compile(pattern)
         except (re.error, TypeError) as error:
             raise UsageError(f"expect: {short_repr(pattern)}: {error}; allowed: a regular expression") from None
-        match: re.Match[str] | None = None
-
-        def has_found() -> bool:
-            nonlocal match
-            match = session.read_console(self.name, compiled)
-            return match is not None
-
-        self._driver.wait(has_found, timeout_s, f"{compiled.pattern!r} from {self.name}")
-        assert match is not None
+        consoles.begin_search(self.name)
+        search, what = partial(consoles.search, self.name, compiled), f"{compiled.pattern!r} from {self.name}"
+        match, _took_s = self._driver.wait(
+            search, timeout_s, what, lambda _none: consoles.explain_miss(self.name, compiled)
+        )
         return match
+
+
+def _anchor_file(name: str | Path) -> str:
+    """A file's path becomes absolute, since the caller may change the current folder while the boards run."""
+    return str(Path(name).absolute() if Path(name).is_file() else name)

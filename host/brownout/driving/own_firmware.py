@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import math
-import re
-import threading
-from collections import deque
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, field
 from typing import Any
 
 from ..config.campaign.fault_spec import FaultSpec
@@ -17,64 +13,12 @@ from ..errors import UsageError
 from ..execution.base_session import BaseSession
 from ..execution.script.moments import has_trigger
 from ..history.stand_ins import StandIns
-from ..history.types import BoardEvent
 from ..subjects.own_firmware.lab.agreement_monitor import REACTION_NS
 from ..subjects.own_firmware.lab.outage_script import OutageScriptInjector
 from ..subjects.own_firmware.lab.session import OutageSession
+from .consoles import Consoles
 from .script import OpenScript
 from .session import DrivenSession
-
-MAX_UNREAD_LINES = 100_000
-QUOTED_LINE_COUNT = 3
-
-
-@dataclass
-class Console:
-    """One board's lines. first_boot: the lines of earlier boots no longer count."""
-
-    unread: deque[BoardEvent] = field(default_factory=lambda: deque(maxlen=MAX_UNREAD_LINES))
-    last_lines: deque[str] = field(default_factory=lambda: deque(maxlen=QUOTED_LINE_COUNT))
-    boot: int = 0
-    first_boot: int = 0
-
-
-class Consoles:
-    """What the boards have printed, and no `expect` has read yet. Thread-safe."""
-
-    def __init__(self, boards: Sequence[str]) -> None:
-        self._consoles = {board: Console() for board in boards}
-        self._lock = threading.Lock()
-
-    def on_events(self, events: Sequence[BoardEvent]) -> None:
-        with self._lock:
-            for event in events:
-                console = self._consoles[event.board]
-                console.boot = max(console.boot, event.boot)
-                if event.kind == "line":
-                    console.unread.append(event)
-                    console.last_lines.append(event.fields["text"])
-
-    def skip_earlier_lines(self, fault: PlannedFault) -> None:
-        """Called when a fault begins, so that no line from before it can pass for a board's reaction."""
-        with self._lock:
-            for board in fault.boards or self._consoles:
-                console = self._consoles[board]
-                console.unread.clear()
-                if fault.boards and restarts_boards(fault) and not has_trigger(fault) and fault.kind != "sag":
-                    console.first_boot = console.boot + 1  # it may print more until its switch has acted
-
-    def read_until(self, board: str, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        with self._lock:
-            console = self._consoles[board]
-            while console.unread:
-                event = console.unread.popleft()
-                if event.boot >= console.first_boot and (match := pattern.search(event.fields["text"])):
-                    return match
-        return None
-
-    def list_last_lines(self, board: str) -> list[str]:
-        with self._lock:
-            return list(self._consoles[board].last_lines)
 
 
 class OpenOutageScript(OpenScript, OutageScriptInjector):
@@ -86,8 +30,15 @@ class OpenOutageScript(OpenScript, OutageScriptInjector):
         with self._lock:
             self.pending_fault_count += len(faults)
         for _spec, fault in faults:
-            self.consoles.skip_earlier_lines(fault)
+            self._skip_earlier_lines(fault)
         super().begin_faults(faults, are_open=are_open)
+
+    def _skip_earlier_lines(self, fault: PlannedFault) -> None:
+        # Such a board may print more until its switch has acted.
+        ends_boot = bool(fault.boards) and restarts_boards(fault) and not has_trigger(fault) and fault.kind != "sag"
+        for board in fault.boards or self.testbed.names:
+            first_boot = self.testbed.observer.find_boot(board) + 1 if ends_boot else 0
+            self.consoles.skip_earlier_lines(board, f"the {fault.kind} at {fault.at_s:g} s", first_boot)
 
     def wait_until_fault_can_start(self, fault: PlannedFault) -> None:
         """Returns at once, since a test may well hit a board that has not recovered yet."""
@@ -99,11 +50,15 @@ class OpenOutageScript(OpenScript, OutageScriptInjector):
 class DrivenOwnFirmware(DrivenSession, OutageSession):
     injector: OpenOutageScript
 
+    def __init__(self, *arguments: Any, **keys: Any) -> None:
+        super().__init__(*arguments, **keys)
+        self._consoles = Consoles([board.name for board in self.plan.boards])
+        self.testbed.observer.line_listeners.append(self._consoles.on_line)
+
     def create_injector(self, workload: Any, start_ns: int) -> OpenOutageScript:
         injector = OpenOutageScript(self.testbed, self.plan, self.record.append_fault, start_ns, (), 0.0)
         injector.open()
-        injector.consoles = Consoles(self.testbed.names)
-        self.testbed.observer.follow(injector.consoles.on_events)
+        injector.consoles = self._consoles
         return injector
 
     @property
@@ -132,11 +87,11 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
 
     def describe_state(self, board: str) -> str:
         shown_text = f"shows {self.observe(board)}; " if self.testbed.under_test.state else ""
-        text = f"{shown_text}last lines {self.injector.consoles.list_last_lines(board)}"
+        text = f"{shown_text}last lines {self._consoles.list_last_lines(board)}"
         return StandIns.read(self.record.path).mask(text, "text")
 
-    def read_console(self, board: str, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        return self.injector.consoles.read_until(board, pattern)
+    def require_consoles(self) -> Consoles:
+        return self._consoles
 
     def find_report_delay_s(self) -> float:
         return REACTION_NS / 1e9 if self.testbed.under_test.state else 0.0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Mapping
 from dataclasses import replace
 from functools import partial
@@ -23,8 +22,10 @@ from ..history.stand_ins import StandIns
 from ..labs.run_part import RunPart
 from ..util.atomic_write import write_text
 from ..util.toml_reader import TomlTable
+from .consoles import Consoles
 from .handover import Handover
 from .script import OpenScript
+from .state_fetch import StateFetcher
 
 KEYS_OF_FILES_ONLY = ("at_s", "jitter_s", "instead")
 
@@ -35,6 +36,7 @@ class DrivenSession(BaseSession):
     announces_end = False
     injector: OpenScript
     record: FolderRecord
+    state_fetcher: StateFetcher | None = None  # if `observe` has only a summary, and boards send the rest on request
 
     def __init__(self, *arguments: Any, campaign: Campaign, handover: Handover, trust_switches: bool) -> None:
         super().__init__(*arguments)
@@ -149,12 +151,15 @@ class DrivenSession(BaseSession):
         """For a board that has power. None if it has shown nothing since its boot."""
         raise NotImplementedError
 
+    def has_shown_state(self, board: str) -> bool:
+        """Whether a board that has power has shown anything since its boot."""
+        return self.observe(board) is not None
+
     def describe_state(self, board: str) -> str:
         """For a board that has power."""
         raise NotImplementedError
 
-    def read_console(self, board: str, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        """Reads the board's lines up to the first that matches."""
+    def require_consoles(self) -> Consoles:
         raise UsageError("expect needs a campaign with [under_test]; allowed here: observe, and lab.request")
 
     def find_report_delay_s(self) -> float:

@@ -16,6 +16,7 @@ from typing import Any
 from ..errors import UsageError
 from ..subject_table import find_subject
 from .documents import NewerFormatError, find_format_refusal, read_manifest, read_verdict
+from .failed_test import read_failed_test
 from .folder import MANIFEST, PLAN, REPORT, VERDICT
 from .in_progress import is_run_in_progress
 from .integrity import read_json_object
@@ -99,6 +100,7 @@ def summarize_run(folder: Path, manifest: Mapping[str, Any], verdict: Mapping[st
         "report": (folder / REPORT).exists(),
         "broken": [check["name"] for check in _well_formed_checks(verdict) if check.get("verdict") == "invalid"],
         "found": describe_first_finding(verdict),
+        "failed_test": failed_test.summary if (failed_test := read_failed_test(folder)) else None,
     }
 
 

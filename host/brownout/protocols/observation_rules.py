@@ -15,6 +15,7 @@ from numbers import Real
 from typing import Any
 
 from ..errors import UsageError
+from ..util.time_limits import is_from_time_limit
 from .check_file import ALWAYS, CHECK, EVENTUALLY, UNTIL, can_take, read_check_file
 from .check_file import Observations as Observations
 from .check_file import ObservedMetric as ObservedMetric
@@ -154,6 +155,8 @@ class ObservationRules:
             self.unclear_results.setdefault(rule, f"{error_location(error, self.file)}: `{rule}` tried to exit")
             return None
         except list_failure_types() as error:
+            if is_from_time_limit(error):
+                raise
             return self.describe_failure(error)
 
     def describe_failure(self, error: BaseException) -> str:
@@ -196,6 +199,8 @@ class ObservationRules:
         try:
             return function(boards)
         except (*list_failure_types(), *list_exit_types()) as error:
+            if is_from_time_limit(error):
+                raise
             raise UsageError(self.describe_error(error)) from error
 
     def _call_until(self, boards: Observations) -> bool:

@@ -25,6 +25,7 @@ from ..history.manifest_rules import RunPhase
 from ..history.verdict import VerdictDocument
 from ..output import report
 from ..util.tasks import report_task
+from ..util.time_limits import is_from_time_limit
 from .planning import PlannedRun
 
 if TYPE_CHECKING:
@@ -64,8 +65,9 @@ def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | N
                 _write_causes(folder, planned.plan, planned.rig, planned.request.weather, document)
         except KeyboardInterrupt:
             is_interrupted = True
-    with report_task(progress, "writing the report"):
-        report.write_report(folder)
+    if is_interrupted or not planned.plan.is_driven:  # otherwise its driver knows whether anybody will read it
+        with report_task(progress, "writing the report"):
+            report.write_report(folder)
     shutil.rmtree(folder / RESUME_FOLDER, ignore_errors=True)
     result = RunResult(folder, document["verdict"], document)
     if is_interrupted:
@@ -75,7 +77,7 @@ def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | N
 
 @contextmanager
 def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging) -> Iterator[None]:
-    """After a failure of the rig or Ctrl-C, judges what was recorded, and adds to the error where that is."""
+    """After a failure of the rig, Ctrl-C or a test's time limit, judges what was recorded."""
     try:
         yield
     except RigError as error:
@@ -97,6 +99,11 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
                 raise RunInterrupted(RunResult(folder, document["verdict"], document)) from None
         flash_note = f"{error}; " if str(error) else ""  # which boards were flashed, if flashing was interrupted
         raise KeyboardInterrupt(f"{flash_note}the run so far is saved in {folder}\n{healing_note}") from None
+    except BaseException as error:
+        if is_from_time_limit(error) and session.record.phase >= RunPhase.CAMPAIGN:
+            session.finish_record(finished=False, reason="its test ran out of time")
+            _write_verdict(folder, judging)
+        raise
 
 
 def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument) -> None:

@@ -3,20 +3,17 @@
 import json
 import re
 import signal
+from contextlib import nullcontext
 
 import pytest
 from brownout import Lab, UsageError, load_campaign, load_rig, run
 from brownout.config.faults.kinds import KINDS
 from brownout.contracts import Support
 from brownout.util import resources
-from lab_scripts import PUMPS, fail_over, restart_sensor, run_drawn_script, write_sensor
+from lab_scripts import PUMPS, fail_over, read_trace, restart_sensor, run_drawn_script, write_sensor
 
 pytestmark = pytest.mark.rest
 POLL_MS = 10
-
-
-def read_trace(result):
-    return json.loads((result.folder / "manifest.json").read_text())["trace_hash"]
 
 
 def list_stages(folder):
@@ -153,7 +150,7 @@ def test_error_leaves_the_rig_healed_and_a_campaign(error, tmp_path):
     (folder,) = tmp_path.iterdir()
     assert {("cut", "healed"), ("split", "healed")} <= set(list_stages(folder))
     assert [fault.kind for fault in load_campaign(str(folder / "campaign.toml")).faults] == ["cut", "split"]
-    assert (folder / "report.html").exists()
+    assert ("test failed" in (folder / "report.html").read_text()) == (error is ZeroDivisionError)
 
 
 def test_ctrl_c_reaches_the_users_code_at_once(tmp_path):
@@ -168,6 +165,66 @@ def test_unchanged_firmware_is_read_from_its_last_fault_on(tmp_path):
             lab["b2"].expect("starting", timeout_s=1)
     assert re.search(r"b2: .*last lines \[.*'alive \d+'", caught.value.__notes__[0])
     assert load_campaign(str(lab.result.folder / "campaign.toml")).kinds == ("cut", "pause")
+
+
+def test_wait_in_vain_consumes_nothing_and_names_a_skipped_line(tmp_path):
+    with Lab(write_sensor(tmp_path), out=tmp_path) as lab:
+        lab["b1"].expect("alive 2")
+        with pytest.raises(TimeoutError, match="'panic' from b1$|'panic' from b1\n"):
+            lab["b1"].expect("panic", timeout_s=2)
+        assert lab["b1"].expect(r"alive (\d+)")[1] == "3"
+        with pytest.raises(TimeoutError, match="'starting' matches, but an earlier expect has read on to 'alive 2'"):
+            lab["b1"].expect("start", timeout_s=1)
+        lab.power.cycle("b2")
+        with pytest.raises(TimeoutError, match="'alive 5' matches, but the board printed it before the cut at"):
+            lab["b2"].expect("alive 5", timeout_s=0)
+
+
+def test_pattern_sees_prompts_and_finds_each_once(tmp_path):
+    program = (
+        "import time\nwhile True:\n    print('alive')\n    print('mode auto')\n    print('uart:~$ reset')\n"
+        "    print('gate> ', end='')\n    time.sleep(1)\n    print('open')\n"
+    )
+    with Lab(write_sensor(tmp_path, program), out=tmp_path) as lab:
+        lab["b1"].expect(r"^uart:~\$ reset")
+        lab["b1"].expect("gate> $")
+        assert lab["b1"].expect("gate|open")[0] == "open"
+        lab["b1"].expect("^reset$")
+
+
+RULES = {
+    "grows(run, 'took_over', 'number')": None,
+    "agree(run, 'took_over', by='number', on='teller')": None,
+    "grows(run, 'tuck_over', 'number')": "nearest is `took_over`|no board reported tuck_over",
+    "grows(run, 'took_over', 'nummer')": "no field 'nummer'",
+}
+
+
+@pytest.mark.parametrize(("rule", "complaint"), RULES.items())
+def test_rule_on_an_unused_event_is_not_tested(rule, complaint, tmp_path):
+    protocol = PUMPS.with_suffix(".py").read_text().replace("self.node.emit(TOOK_OVER, self.kept[:1])", "pass")
+    (tmp_path / "pumps.py").write_text(protocol)
+    (tmp_path / "check_it.py").write_text(
+        "from brownout import Findings, agree, grows\n\ndef check(run):\n    findings = Findings('mine')\n"
+        f"    findings.add({rule})\n    return findings.check('fine')\n"
+    )
+    (tmp_path / "pumps.toml").write_text(f'{PUMPS.read_text()}\n[checks]\nfile = "check_it.py"\n')
+    outcome = pytest.raises((AssertionError, UsageError), match=complaint) if complaint else nullcontext()
+    with outcome, Lab(tmp_path / "pumps.toml", out=tmp_path) as lab:
+        assert lab.request("b1", "set_schedule").ok
+    if not complaint:
+        check = lab.result.document["checks"][-1]
+        assert (check["name"], check["tested"], check["detail"]) == ("mine", False, "no board reported took_over")
+        again = run(load_campaign(str(lab.result.folder / "campaign.toml")), load_rig("sim"), 1, tmp_path)
+        assert again.verdict == "unknown", "a campaign has to exercise what its check is about"
+
+
+def test_relative_paths_outlast_a_change_of_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with Lab(write_sensor(tmp_path).name, out="kept") as lab:
+        monkeypatch.chdir(tmp_path / "sensor")
+        lab.power.cycle("b1")
+    assert lab.result.folder.parent == tmp_path / "kept"
 
 
 def test_unchanged_firmware_needs_no_fault_to_pass(tmp_path):

@@ -16,7 +16,7 @@ from random import Random
 from typing import Any
 
 from ...contracts import Support
-from ...errors import UsageError
+from ...errors import UnsupportedFaultError, UsageError
 from ...history.observation_reports import WITH_MASKS
 from ...on_gateway.links.rule import LinkRule
 from ...protocols.check_file import CHECK, list_check_parts, wants_observations
@@ -328,10 +328,11 @@ def require_fault_support(campaign: Campaign, rig: Rig) -> None:
         alternatives_text = (
             f"it can do: {', '.join(kind for kind in kinds.KINDS if support[kind] is not Support.ABSENT) or 'none'}"
         )
-    raise UsageError(
+    raise UnsupportedFaultError(
         f"{rig.source}: campaign {campaign.name!r} needs the faults {', '.join(unsupported_kinds)}, "
         f"which rig {rig.name!r} cannot do; {missing_text}{alternatives_text}. Choose another rig, or give each such "
-        'fault a substitute, such as `instead = "nothing"`'
+        'fault a substitute, such as `instead = "nothing"`',
+        f"rig {rig.name!r} cannot cause the fault {', '.join(unsupported_kinds)}; {missing_text}".removesuffix("; "),
     )
 
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import contextlib
 import gzip
+import io
 import json
 import os
 import struct
@@ -20,6 +21,7 @@ import time
 import zipfile
 import zlib
 from collections.abc import Callable, Iterator, Mapping
+from functools import lru_cache
 from io import BufferedWriter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -103,6 +105,16 @@ class _GzipAppender:
             self._write_member()
 
 
+@lru_cache(maxsize=1)
+def _pack_firmware(files: tuple[tuple[str, bytes], ...]) -> bytes:
+    """A process mostly makes all its runs with one firmware, and compressing that takes a tenth of a short run."""
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, content in files:
+            archive.writestr(zipfile.ZipInfo(f"{PACKAGE}/{name}", ZIP_EPOCH), content, zipfile.ZIP_DEFLATED)
+    return packed.getvalue()
+
+
 class RecordingWriter:
     """Writes the recording of one run. All methods may be called from any thread.
 
@@ -139,9 +151,7 @@ class RecordingWriter:
         package = resources.firmware_package_directory() if firmware is None else firmware / PACKAGE
         files = source_files(package)
         self._source_hash = source_hash(files)
-        with zipfile.ZipFile(self.path / FIRMWARE, "w", zipfile.ZIP_DEFLATED) as archive:
-            for name, content in files.items():
-                archive.writestr(zipfile.ZipInfo(f"{PACKAGE}/{name}", ZIP_EPOCH), content, zipfile.ZIP_DEFLATED)
+        (self.path / FIRMWARE).write_bytes(_pack_firmware(tuple(files.items())))
 
     def add_board(self, config: Mapping[str, Any]) -> None:
         """Adds a board's config.json before it is used. If a board is added twice, the last one counts.

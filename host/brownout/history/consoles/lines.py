@@ -41,8 +41,19 @@ FIRST_BOOT_OUTPUT = re.compile(
 )
 
 
-class PartialLine(str):
+class TrimmedLine(str):
+    """A line that may have lost a prompt before its text, and blanks after it."""
+
+    prompt = blanks = ""
+
+
+class PartialLine(TrimmedLine):
     """A line whose end has not arrived, and may never. It is displayed, but does not count as a promise."""
+
+
+def restore_printed_text(line: str) -> str:
+    """The line as a terminal shows it."""
+    return f"{line.prompt}{line}{line.blanks}" if isinstance(line, TrimmedLine) else str(line)
 
 
 class ConsoleLineReader:
@@ -69,13 +80,13 @@ class ConsoleLineReader:
         if self._buffer == self._already_returned:
             return []
         self._already_returned = self._buffer
-        return [PartialLine(line) for line in clean_raw_line(self._buffer)]
+        return clean_raw_line(self._buffer, PartialLine)
 
     def flush_partial_line(self) -> list[str]:
         """Ends the current line, because the board has lost power, was reset or has disappeared."""
         data, self._buffer = self._buffer, b""
         is_new, self._already_returned = data != self._already_returned, b""
-        return [PartialLine(line) for line in clean_raw_line(data)] if is_new else []
+        return clean_raw_line(data, PartialLine) if is_new else []
 
     @property
     def unfinished_line(self) -> str:
@@ -83,16 +94,24 @@ class ConsoleLineReader:
         return apply_escape_sequences(self._buffer.decode(errors="surrogateescape")).encode(errors="replace").decode()
 
 
-def clean_raw_line(raw_line: bytes) -> list[str]:
+def clean_raw_line(raw_line: bytes, line_type: type[TrimmedLine] = TrimmedLine) -> list[str]:
     """Cleans one raw line. Returns nothing, one line, or a partial line and the startup line that interrupted it."""
     if raw_line.endswith(TORN_LINE_MARK):
-        return [PartialLine(line) for line in clean_raw_line(raw_line.rstrip(TORN_LINE_MARK))]
+        return clean_raw_line(raw_line.rstrip(TORN_LINE_MARK), PartialLine)
     text = apply_escape_sequences(raw_line.decode(errors="surrogateescape"))
-    text = PROMPT.sub("", CONTROL_CHARACTERS.sub("", LEADING_NOISE.sub("", text)))
-    text = text.encode(errors="surrogateescape").decode(errors="backslashreplace").rstrip()
-    if (boot_match := FIRST_BOOT_OUTPUT.search(text, 1)) is not None:
-        return [*filter(None, [PartialLine(text[: boot_match.start()].rstrip())]), text[boot_match.start() :]]
-    return [text] if text else []
+    text = CONTROL_CHARACTERS.sub("", LEADING_NOISE.sub("", text))
+    prompt = match[0] if (match := PROMPT.match(text)) else ""
+    text = text[len(prompt) :].encode(errors="surrogateescape").decode(errors="backslashreplace")
+    if (boot_match := FIRST_BOOT_OUTPUT.search(text.rstrip(), 1)) is not None:
+        interrupted, startup = text[: boot_match.start()], text[boot_match.start() :]
+        return [*_trim_line(prompt, interrupted, PartialLine), *_trim_line("", startup, line_type)]
+    return _trim_line(prompt, text, line_type)
+
+
+def _trim_line(prompt: str, text: str, line_type: type[TrimmedLine]) -> list[str]:
+    line = line_type(text.rstrip())
+    line.prompt, line.blanks = prompt, text[len(line) :]
+    return [line] if line else []
 
 
 def apply_escape_sequences(text: str) -> str:

@@ -13,7 +13,7 @@ from ...config.rig.outlets import open_outlets
 from ...config.rig.usb_ports import can_reset_by_rts
 from ...config.rig.wired import PROMPT_KINDS, find_board_voltage_supply, needs_outlet
 from ...contracts import Adjustable
-from ...errors import UsageError
+from ...errors import UnsupportedFaultError, UsageError
 from ...hardware.gateway.setup import SERIAL_TOOL
 from . import describe_uncuttable_computer
 from .budgets import require_cut_budget
@@ -38,14 +38,14 @@ def require_wiring(plan: Plan, rig: Rig) -> None:
             and fault.kind not in PROMPT_KINDS
             and (affected := candidates & set(rig.computers))
         ):
-            raise UsageError(
+            raise UnsupportedFaultError(
                 f"fault {fault.id} ({fault.kind}) may hit {', '.join(sorted(affected))}, a {COMPUTER_MODEL}:"
                 " nothing is wired to its flash. Let the campaign select other boards, or quarantine it: brownout rig"
                 " set-aside"
             )
         for board in sorted(candidates & set(rig.computers)) if needs_outlet(fault.kind) else ():
             if obstacle := describe_uncuttable_computer(rig, board):
-                raise UsageError(
+                raise UnsupportedFaultError(
                     f"fault {fault.id} ({fault.kind}) may cut the power of {board}, {obstacle}. To run without it, let"
                     f' the campaign select other boards, or pass --where "not {COMPUTER_MODEL}"'
                 )

@@ -1,4 +1,4 @@
-"""Lets Ctrl-C take effect between two calls of the engine.
+"""Lets Ctrl-C, or a test's time limit, take effect between two calls of the engine.
 
 Inside a call it would tear a board's step. The run goes on to heal its faults, and the board would be blamed for what
 it then does.
@@ -18,6 +18,7 @@ from typing import Any
 import greenlet
 
 from ...errors import STOP_SIGNALS
+from ...util.time_limits import ALARM_SIGNALS
 from .engine import SimEngine
 
 SAME_SIGNAL_WITHIN_S = 0.1  # `timeout` sends its signal twice: to the command, and to the command's group
@@ -44,7 +45,7 @@ def hold_signals(engine: SimEngine) -> Iterator[None]:
             engine.make_urgent_call()
 
     try:
-        for stop_signal in STOP_SIGNALS:
+        for stop_signal in (*STOP_SIGNALS, *ALARM_SIGNALS):
             handler = signal.getsignal(stop_signal)
             if callable(handler):
                 handlers[stop_signal] = handler

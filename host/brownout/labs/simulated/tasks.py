@@ -196,9 +196,8 @@ class VirtualClock:
                 error = self._failed_task.error
             self._failed_task = None
             if main_task.is_alive():
-                main_task.greenlet.throw(
-                    error or DeadlockError("every task of the run waits for something that cannot happen")
-                )
+                error = error or DeadlockError("every task of the run waits for something that cannot happen")
+                main_task.greenlet.throw(type(error), error, error.__traceback__)
             elif error is not None:  # Ctrl-C came during the last call
                 raise error
         if main_task.error is not None:

@@ -24,6 +24,7 @@ from ...execution.recording.rerun_command import CAMPAIGN_COPY
 from ...history import integrity
 from ...history.checkpoint import RESUME_FOLDER
 from ...history.documents import read_manifest, read_plan
+from ...history.failed_test import FAILED_TEST
 from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_FOLDER, VERDICT
 from ...history.stand_ins import TABLE_FILE
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
@@ -43,7 +44,7 @@ The folder {run}/project has the project. To run the test again on that copy:
 
     brownout run {run}/{campaign} --rig {rung} --seed {seed}
 """
-FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT)  # only these files and the logs can contain folder names
+FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT, FAILED_TEST)  # only these and the logs can name folders
 
 
 def export(run_folder: Path, output_path: Path, *, project: BundledProject | None = None) -> Path:

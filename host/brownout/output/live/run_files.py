@@ -8,6 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from ...errors import UsageError
+from ...history.failed_test import FAILED_TEST
 from ...history.folder import MANIFEST, REPORT, VERDICT
 
 # What reports link to. Everything else in a folder, such as its campaign or its lab's passwords, is not served.
@@ -40,7 +41,7 @@ def find_served_file(folder: Path, relative_path: str) -> Path:
 def read_version(folder: Path) -> str:
     """A text that changes when the run ends, goes on, is judged again, or gets its report."""
     times = []
-    for name in (MANIFEST, VERDICT, REPORT):
+    for name in (MANIFEST, VERDICT, REPORT, FAILED_TEST):
         try:
             times.append(str((folder / name).stat().st_mtime_ns))
         except OSError:

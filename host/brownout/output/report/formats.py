@@ -13,6 +13,7 @@ from typing import Any
 from ...config.campaign.record_size import fits_in_memory
 from ...execution.recording import rerun_command
 from ...history.documents import read_manifest
+from ...history.failed_test import read_failed_test
 from ...history.folder import REPORT, count_events
 from ...history.runs import describe_first_finding
 from ...history.types import NOT_TESTED, check_status
@@ -174,6 +175,8 @@ def _sanitize_for_xml(text: str) -> str:
 
 def _render_markdown(run_folder: Path, verdict: VerdictDocument, analysis: dict[str, Any]) -> str:
     parts = [f"# {_markdown_cell(run_folder.resolve().name)}: {verdict['verdict']}"]
+    if (failed_test := read_failed_test(run_folder)) is not None:
+        parts.append(f"**Test failed.** {_markdown_cell(failed_test.summary)}")
     parts += map(_markdown_cell, verdict.get("notes", ()))
     if (story := read_story(verdict, run_folder)) is not None:
         parts += _markdown_story(story)

@@ -13,6 +13,7 @@ from ...checkers.analysis.run.first_violation import violation_time_s
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.stats.distribution import summarise_durations
 from ...execution.recording import rerun_command
+from ...history.failed_test import read_failed_test
 from ...history.in_progress import is_run_in_progress
 from ...history.types import History, check_status
 from ...history.verdict import VerdictDocument
@@ -86,6 +87,7 @@ def render_run_page(
         folder=shlex.quote(str(folder.absolute())),  # absolute, since the reader's working directory is unknown
         again=rerun_command.command_for_run(folder),
         manifest=run.history.manifest,
+        failed_test=read_failed_test(folder),
         verdict=verdict,
         checks=checks,
         outage_sentences=outage_text.list_outage_sentences(verdict.get("metrics", {})),

@@ -86,6 +86,7 @@ class BoardObserver(Telemetry):
         self.on_flood: Callable[[str, str], None] = lambda _board, _line: None  # in each second with too many lines
         self.crashes: list[Crash] = []
         self.probe_errors: dict[str, str] = {}  # board -> why its last probe failed
+        self.line_listeners: list[Callable[[str, int, str], None]] = []  # called with board, boot and console line
         self.message_listeners: list[Callable[[str], None]] = []  # called with each board that is heard at the broker
         self.now_ns = self._now_ns = now_ns
         self._boot_states = {board: BootState() for board in boards}
@@ -252,6 +253,8 @@ class BoardObserver(Telemetry):
                 return
             state = self._assign_output_to_boot(board, text)
             state.last_line_ns = self._now_ns()
+            for listener in self.line_listeners:
+                listener(board, state.boot, text)
             if notices.is_lab_notice(text):  # the lab's words are no sign of work
                 self._emit_event(board, "line", {"text": str(text)}, SERIAL_CHANNEL)
                 return
@@ -481,6 +484,10 @@ class BoardObserver(Telemetry):
     def events(self) -> list[BoardEvent]:
         with self._lock:
             return list(self._recent_events)
+
+    def find_boot(self, board: str) -> int:
+        """The number of its latest boot."""
+        return self._boot_states[board].boot
 
     def follow(self, on_events: Callable[[list[BoardEvent]], None]) -> None:
         """Passes on the events so far and all later ones, without a gap."""
