@@ -5,15 +5,20 @@ It must not expect a board to open its breaker if the board may not have noticed
 
 from itertools import pairwise
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot, Outage
-from brownout.checkers.analysis.timeline.link_faults import CUT
-from brownout.checkers.evidence import Findings
-from brownout.checkers.membership import detection_bound_ns
-from brownout.config.faults.kinds import POWERS_OFF, kinds_where
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent, Check
-from brownout.protocols.registry import filter_protocols
+from brownout import (
+    CUT,
+    POWERS_OFF,
+    BoardEvent,
+    Boot,
+    Check,
+    FindingKind,
+    Findings,
+    Outage,
+    Run,
+    detection_bound_ns,
+    filter_protocols,
+    kinds_where,
+)
 
 from . import check_breaker_answers, check_breaker_errors
 

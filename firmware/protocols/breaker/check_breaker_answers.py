@@ -5,12 +5,7 @@ log is rebuilt from the heights that some boot reported completely. Whether the 
 checked here.
 """
 
-from brownout.checkers.analysis.run.applied_log import rebuild_log
-from brownout.checkers.analysis.run.run import STATUS_NAMES, Run
-from brownout.checkers.evidence import Findings
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent, Operation, Outcome
-from brownout.protocols.registry import OPERATIONS
+from brownout import OPERATIONS, STATUS_NAMES, BoardEvent, FindingKind, Findings, Operation, Outcome, Run, rebuild_log
 
 WRITE_OPERATIONS = ("put", "cas")
 STAKE_KEY_PREFIX = "stake/"  # registers that bonds write

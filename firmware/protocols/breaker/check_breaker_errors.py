@@ -7,11 +7,7 @@ board's own events and on its own clock.
 import math
 from collections.abc import Mapping
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot
-from brownout.checkers.evidence import Findings
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent, Operation
+from brownout import BoardEvent, Boot, FindingKind, Findings, Operation, Run
 
 CLOSED = 0
 STALL_ENDING_KINDS = ("decided", "caught_up", "breaker")

@@ -12,12 +12,19 @@ from dataclasses import replace
 from itertools import islice
 from typing import Any
 
-from brownout.checkers.agreement import compare_applied_commands, group_applied_by_height
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.evidence import Findings, check_field_agreement, step
-from brownout.config.faults.kinds import BYZANTINE_KINDS
-from brownout.history.types import BoardEvent, Check, FaultStage
-from brownout.protocols.registry import OPERATIONS
+from brownout import (
+    BYZANTINE_KINDS,
+    OPERATIONS,
+    BoardEvent,
+    Check,
+    FaultStage,
+    Findings,
+    Run,
+    check_field_agreement,
+    compare_applied_commands,
+    group_applied_by_height,
+    step,
+)
 
 from . import check_byzantine_answers, check_byzantine_steps
 

@@ -9,11 +9,7 @@ they brought into the log: such a board may have forged a request before the cli
 from collections.abc import Iterator
 from typing import Any
 
-from brownout.checkers.agreement import AppliedByHeight
-from brownout.checkers.analysis.run.run import STATUS_NAMES, Run
-from brownout.checkers.evidence import Findings
-from brownout.history.types import BoardEvent, Operation, Outcome
-from brownout.protocols.registry import OPERATIONS
+from brownout import OPERATIONS, STATUS_NAMES, AppliedByHeight, BoardEvent, Findings, Operation, Outcome, Run
 
 OPERATION_NAMES = ("bput", "bget")
 

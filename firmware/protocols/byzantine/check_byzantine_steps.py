@@ -11,12 +11,7 @@ from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot
-from brownout.checkers.evidence import Findings
-from brownout.checkers.vote_index import VoteIndex, VoteSlot
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent
+from brownout import BoardEvent, Boot, FindingKind, Findings, Run, VoteIndex, VoteSlot
 
 VOTED, DECIDED = "byzantine_voted", "byzantine_decided"
 STEP_KINDS = frozenset(("byzantine_proposed", VOTED, DECIDED))

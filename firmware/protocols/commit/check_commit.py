@@ -11,12 +11,19 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.stats.interval_index import RunningMaximum
-from brownout.checkers.evidence import Findings, operation, step
-from brownout.consistency.protocols.commit import parse_transfer
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent, Check, Operation, Outcome
+from brownout import (
+    BoardEvent,
+    Check,
+    FindingKind,
+    Findings,
+    Operation,
+    Outcome,
+    Run,
+    RunningMaximum,
+    operation,
+    parse_transfer,
+    step,
+)
 from brownout_node.core import schema
 
 PLACE = 140

@@ -7,13 +7,21 @@ of them. It must not require a hand-over to succeed, which needs a quorum and an
 
 from dataclasses import dataclass, field
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot
-from brownout.checkers.evidence import Findings
-from brownout.checkers.wrong_views import iter_absences
-from brownout.config.faults.kinds import OFF_WHEN_TRIGGERED, POWERS_OFF, kinds_where
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BOOT_TIMES_KEY, BoardEvent, Check, FaultStage, Operation
+from brownout import (
+    BOOT_TIMES_KEY,
+    OFF_WHEN_TRIGGERED,
+    POWERS_OFF,
+    BoardEvent,
+    Boot,
+    Check,
+    FaultStage,
+    FindingKind,
+    Findings,
+    Operation,
+    Run,
+    iter_absences,
+    kinds_where,
+)
 
 PLACE = 160
 MAX_REPORT_DELAY_NS = 2_000_000_000  # a board reports each action within this time

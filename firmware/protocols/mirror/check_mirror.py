@@ -10,14 +10,21 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
-from brownout.checkers.analysis.holdings.gossip_spread import SpreadMeter
-from brownout.checkers.analysis.holdings.mirror_holdings import build_mirror_holdings
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.convergence import check_convergence, check_every_stretch, last_boot_digests
-from brownout.checkers.evidence import Findings
-from brownout.checkers.gossip_reads import CLOCK_ERROR_NS
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent, Check, Operation, Outcome
+from brownout import (
+    CLOCK_ERROR_NS,
+    BoardEvent,
+    Check,
+    FindingKind,
+    Findings,
+    Operation,
+    Outcome,
+    Run,
+    SpreadMeter,
+    build_mirror_holdings,
+    check_convergence,
+    check_every_stretch,
+    last_boot_digests,
+)
 from brownout_node.core import codec
 
 from .check_mirror_answers import check_answers

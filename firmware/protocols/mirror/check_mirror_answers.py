@@ -9,12 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot
-from brownout.checkers.evidence import Findings, step
-from brownout.checkers.gossip_reads import CLOCK_ERROR_NS
-from brownout.consistency.protocols.values import parse_integer
-from brownout.history.types import BoardEvent, Operation, Outcome
+from brownout import CLOCK_ERROR_NS, BoardEvent, Boot, Findings, Operation, Outcome, Run, parse_integer, step
 
 COUNTER = 0  # the field `type` of the event `mirrored`
 CHANGE_KINDS = frozenset(("incremented", "mirrored"))

@@ -9,11 +9,7 @@ union bound for `beta` such results in a row, over all polls that the boards rep
 import math
 from collections import defaultdict
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.convergence import last_boot_digests
-from brownout.checkers.evidence import Findings
-from brownout.history.types import BoardEvent, Check
-from brownout.util.plurals import format_count
+from brownout import BoardEvent, Check, Findings, Run, format_count, last_boot_digests
 
 PLACE = 130
 REQUEST_OPERATIONS = ("choose",)

@@ -11,10 +11,7 @@ from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot
-from brownout.checkers.evidence import Findings, step
-from brownout.history.types import BoardEvent, Check
+from brownout import BoardEvent, Boot, Check, Findings, Run, step
 
 PLACE = 150
 MAX_TURN_DEVIATION = 2  # stake.md explains this bound

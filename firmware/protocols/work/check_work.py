@@ -7,12 +7,7 @@ block still counts as a violation: it means that the campaign's partitions were 
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
-from brownout.checkers.analysis.run.run import Run
-from brownout.checkers.analysis.timeline.boots import Boot
-from brownout.checkers.analysis.timeline.mishaps import STALL_KINDS
-from brownout.checkers.evidence import Findings
-from brownout.history.finding_kinds import FindingKind
-from brownout.history.types import BoardEvent, Check, Operation, Outcome, Verdict
+from brownout import STALL_KINDS, BoardEvent, Boot, Check, FindingKind, Findings, Operation, Outcome, Run, Verdict
 
 PLACE = 120
 HASH_RANGE = 1 << 30  # a block's work is this divided by its target

@@ -42,15 +42,18 @@ def create_example(name: str, folder: Path, bug: str | None = None) -> list[Path
 
 
 def copy_firmware(folder: Path, bug: str | None = None) -> None:
-    """Writes Brownout's firmware into a new folder, laid out as `--firmware` expects it."""
+    """Writes the files that boards run into a new folder, laid out as `--firmware` expects them."""
     if bug is not None:
         raise UsageError(f"--bug: {bug!r}; allowed: none for {FIRMWARE_EXAMPLE}")
     create_new_folder(folder)
-    # An installation keeps the package apart from the other files; a clone has it among them.
     package = resources.firmware_package_directory()
-    ignore = shutil.ignore_patterns("__pycache__", package.name)
-    shutil.copytree(resources.firmware_directory(), folder, ignore=ignore, dirs_exist_ok=True)
-    shutil.copytree(package, folder / package.name, ignore=ignore)
+    targets = {resources.entry_scripts_directory() / name: folder / name for name in ("boot.py", "main.py")}
+    for name_on_board, path in resources.firmware_files(package).items():
+        is_optional = not path.is_relative_to(package)
+        targets[path] = folder / (Path("protocols", path.parent.name, path.name) if is_optional else name_on_board)
+    for path, target in targets.items():
+        target.parent.mkdir(parents=True, exist_ok=True)
+        shutil.copyfile(path, target)
 
 
 def apply_text_replacements(text: str, changes: list[list[str]]) -> str:
