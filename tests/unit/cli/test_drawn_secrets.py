@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 import shutil
 import string
 import tarfile
@@ -78,6 +79,7 @@ PRINTINGS = (
 )
 # The program also prints or stores these for other reasons, or Brownout has them among its own words.
 WORDS = ("greenhouse", "alive", "found", "promised", "started", "wifi", "home/b1/state", "1001", "cycle", "valid")
+HARMLESS_NAMES = ("OLD_GREETING", "api_label")  # as long as the others, so that a board reads them in the same time
 
 
 @dataclass
@@ -128,10 +130,11 @@ def check_run(run):
     return json.loads(run_in_process("check", str(run), "--json", "--trust-code", folder=run.parent).stdout)
 
 
-def list_results(verdict):
+def list_results(verdict, stand_ins):
+    """Each check's result and findings, with the secrets put back. A stand-in needs other quotes and no escapes."""
     return [
-        (check["name"], check["verdict"], [(one["board"], one.get("at_s")) for one in check.get("findings", ())])
-        for check in verdict["checks"]
+        (check["name"], check["verdict"], re.sub(r"""["'\\]""", "", str(check.get("findings"))))
+        for check in stand_ins.restore(verdict)["checks"]
     ]
 
 
@@ -147,13 +150,15 @@ def unpack_bundle(archive_path, folder):
 @pytest.mark.parametrize("seed", range(40))
 def test_secrets_change_no_verdict_and_are_stored_nowhere(seed, tmp_path, monkeypatch):
     drawn = draw_program(seed)
-    harmless = run_campaign(draw_program(seed, ("FIRST", "second")).write(tmp_path / "harmless"))
+    harmless = run_campaign(draw_program(seed, HARMLESS_NAMES).write(tmp_path / "harmless"))
     folder = drawn.write(tmp_path / "secret")
     verdict = run_campaign(folder)
     (run,) = (folder / "runs").iterdir()
     assert verdict["verdict"] == ("invalid" if drawn.is_forgetful else "valid")
-    assert set(drawn.secrets) <= StandIns.read(run).places.keys()
-    assert list_results(verdict) == list_results(harmless)
+    stand_ins = StandIns.read(run)
+    assert set(drawn.secrets) <= stand_ins.places.keys()
+    harmless_results = list_results(harmless, StandIns.read(next((tmp_path / "harmless/runs").iterdir())))
+    assert list_results(verdict, stand_ins) == harmless_results
     assert check_run(run) == verdict
 
     (shared := folder / "shared").mkdir()
@@ -167,7 +172,7 @@ def test_secrets_change_no_verdict_and_are_stored_nowhere(seed, tmp_path, monkey
     shutil.rmtree(folder / "app")
     monkeypatch.setattr("brownout.history.stand_ins.cache_folder", lambda name: tmp_path / name)
     assert StandIns.read(run).is_locked
-    assert list_results(check_run(run)) == list_results(harmless)
+    assert list_results(check_run(run), stand_ins) == harmless_results
 
 
 @pytest.mark.long
