@@ -467,9 +467,9 @@ examples show each driver's extra keys; `volts` is the normal voltage of an adju
 The column "reads back" says how Brownout confirms that an outlet is on or off. `gpioset` leaves a process running to
 hold each pin; with libgpiod 1, a pin's level is known only while that process runs.
 
-A rig file with an outlet that its driver lacks is refused. Our drivers ignore `http_proxy` and `~/.curlrc`, and those
-that use `curl` wait up to 10 s for a busy device. `brownout power cycle` always ends with the order "on", even if the
-state cannot be read.
+A rig file with an outlet that its driver lacks is refused. Except for `command`, the drivers ignore `http_proxy` and
+`~/.curlrc`, and those that use `curl` wait up to 10 s for a busy device. `brownout power cycle` always ends with the
+order "on", even if the state cannot be read.
 
 """
 NETWORK_SWITCHES_SECTION = """

@@ -136,8 +136,10 @@ def test_tasmota_requests_carry_matching_referer(monkeypatch: pytest.MonkeyPatch
 LABGRID_BACKEND_SOURCE = '''\
 """A back end of labgrid's kind."""
 from pathlib import Path
+from urllib.request import proxy_bypass
 
 def power_set(host, port, index, value):
+    assert proxy_bypass("pdu"), "it would go to http_proxy"
     Path(host, index).write_text(str(int(value)))
 
 def power_get(host, port, index):

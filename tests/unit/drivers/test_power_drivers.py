@@ -94,6 +94,20 @@ def test_write_only_switch_reports_last_successful_command(tmp_path: Path) -> No
     assert [*states, power.state(["b1"])["b1"].evidence["switch"]] == ["unknown", "off", "on", "unknown"]
 
 
+def test_staggered_boards_get_power_after_one_has_failed(tmp_path: Path) -> None:
+    options = {state: ["sh", "-c", f"[ $0 != 1 ] && touch {tmp_path}/$0", "{outlet}"] for state in ("on", "off")}
+    power = BenchPower(
+        {f"b{number}": PowerFeed(f"b{number}", "own", number) for number in (1, 2)},
+        {"own": PowerSwitch(LocalGateway("east"), open_outlets(OutletsSpec("own", "command", "east", "x", options)))},
+        Jig({}, {}, {}),
+        bool,
+        ledger=WearLedger(str(tmp_path / "rig.toml"), SafetySpec(stagger_s=0.01)),
+    )
+    with pytest.raises(RigError, match="the switch of b1 does not say on"):
+        power.switch_on(["b1", "b2"])
+    assert (tmp_path / "2").exists()
+
+
 def test_copied_bundled_driver_loads_as_custom(tmp_path: Path) -> None:
     driver_file = tmp_path / "usbrelay.py"
     driver_file.write_text(Path(str(sys.modules["brownout.drivers.usbrelay"].__file__)).read_text())

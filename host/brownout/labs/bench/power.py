@@ -15,7 +15,6 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
-from functools import partial
 from typing import TypeVar
 
 from ...config.rig.boards import BoardSpec
@@ -211,16 +210,23 @@ class BenchPower:
         if not self._stagger_s:
             self._switch_and_verify(switched_boards, True)
         else:
-            run_all_collecting_errors(
-                partial(self._switch_on_after, self._stagger_s if index else 0.0, board)
-                for index, board in enumerate(switched_boards)
-            )
+            self._switch_on_in_turn(switched_boards)
         for board in boards:
             self.power_on_counts[board] = self.power_on_counts.get(board, 0) + 1
 
-    def _switch_on_after(self, pause_s: float, board: str) -> None:
-        time.sleep(pause_s)
-        self._switch_and_verify([board], True)
+    def _switch_on_in_turn(self, boards: Sequence[str]) -> None:
+        """A switch that fails does not keep the later boards off."""
+        failures = []
+        for index, board in enumerate(boards):
+            time.sleep(self._stagger_s if index else 0.0)
+            try:
+                self._switch_and_verify([board], True)
+            except GatewayUnreachableError:  # each further board would wait for it again
+                raise
+            except RigError as error:
+                failures.append(error)
+        if failures:
+            raise RigError("; ".join(dict.fromkeys(map(str, failures))), definite=False) from failures[0]
 
     def switch_without_waiting(self, board: str, on: bool) -> bool:
         """Switches one board without waiting for its port. Returns whether the switch then reports that state."""
