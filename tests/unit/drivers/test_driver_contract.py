@@ -112,8 +112,9 @@ def test_only_outlets_that_exist_are_switched(driver: str, tmp_path: Path) -> No
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("trouble", TROUBLES)
+@pytest.mark.repeats(keep=10)
 @every_driver
+@pytest.mark.parametrize("trouble", TROUBLES)
 def test_cycle_ends_with_on_after_one_trouble(driver: str, trouble: str, tmp_path: Path) -> None:
     rng = random.Random(f"{driver} {trouble}")
     imitation = rng.choice(IMITATIONS[driver])
@@ -131,8 +132,9 @@ def test_cycle_ends_with_on_after_one_trouble(driver: str, trouble: str, tmp_pat
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("trouble", ["error", "error after the work", "unreadable"])
+@pytest.mark.repeats(keep=10)
 @every_driver
+@pytest.mark.parametrize("trouble", ["error", "error after the work", "unreadable"])
 def test_cycle_ends_with_on_or_says_so_first(driver: str, trouble: str, tmp_path: Path) -> None:
     """The trouble lasts from one request on. Only a device that no longer obeys may stay off."""
     rng = random.Random(f"{driver} {trouble}")
