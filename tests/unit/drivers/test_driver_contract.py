@@ -112,7 +112,7 @@ def test_only_outlets_that_exist_are_switched(driver: str, tmp_path: Path) -> No
 
 
 @pytest.mark.rest
-@pytest.mark.repeats(keep=10)
+@pytest.mark.repeats(keep=11)
 @every_driver
 @pytest.mark.parametrize("trouble", TROUBLES)
 def test_cycle_ends_with_on_after_one_trouble(driver: str, trouble: str, tmp_path: Path) -> None:
