@@ -76,6 +76,7 @@ class Driver:
         if not self.handover.has_started:
             self.handover.start(self._run)
             self._has_been_up = True
+            self.write_report()  # if the firmware has crashed at once, the run is over already
         self._require_running()
 
     def finish(self, error: BaseException | None) -> None:

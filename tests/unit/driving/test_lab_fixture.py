@@ -86,7 +86,7 @@ def test_violation_under_load_shrinks_to_listed_requests(tmp_path):
         "def test_it(lab):\n    with lab.load(), lab.partition(['b1', 'b2'], ['b3', 'b4', 'b5']):\n"
         "        lab.sleep(3)\n"
     )
-    assert "voting: " in run_pytest(tmp_path, "--firmware", "broken")
+    assert "voting: " in run_pytest(tmp_path, "test_it.py", "--firmware", "broken")
     (folder,) = (tmp_path / "runs").iterdir()
     assert run_with_firmware(broken, "shrink", str(folder), folder=tmp_path).returncode == 1
     shrunk = load_campaign(str(tmp_path / "minimal.toml"))

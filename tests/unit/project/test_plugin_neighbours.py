@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from brownout.subjects.protocols.examples import copy_firmware
 
 pytestmark = pytest.mark.rest
 OPTIONS = ("--rig", "--firmware", "--runs", "--seeds")
@@ -55,6 +56,13 @@ PROJECTS = {
             "tests/test_own.py": OWN_TESTS,
         },
         (),
+    ),
+    "flags": (
+        {
+            "deep/er/conftest.py": OWN_OPTIONS.replace('default="unset"', 'action="store_true"') + OWN_FIXTURES,
+            "deep/er/test_own.py": OWN_TESTS,
+        },
+        ("--runs", "deep/er", "--firmware"),
     ),
     "workers": ({"conftest.py": OWN_OPTIONS + OWN_FIXTURES, "test_own.py": OWN_TESTS}, ("-n", "1", *ARGUMENTS)),
 }
@@ -125,6 +133,15 @@ def test_short_option_whose_value_is_a_folder_hides_no_conftest(tmp_path: Path) 
     code, output = run_pytest(tmp_path, "--runs", "kept", "--port=1")
     assert code == 0, output
     assert len(list((tmp_path / "kept").glob("*/report.html"))) == 1
+
+
+@pytest.mark.long
+def test_prefixed_firmware_is_selected_beside_that_of_a_project(tmp_path: Path) -> None:
+    copy_firmware(tmp_path / "mine")
+    test = "import brownout_node\n\ndef test_it():\n    assert 'mine' in brownout_node.__file__\n"
+    write_files(tmp_path, {"conftest.py": OWN_OPTIONS, "test_it.py": test})
+    code, output = run_pytest(tmp_path, "--brownout-firmware", "mine", "--firmware", "image.bin")
+    assert code == 0, output
 
 
 @pytest.mark.long

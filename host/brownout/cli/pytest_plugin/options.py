@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
-from copy import copy
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -35,22 +34,25 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(hookwrapper=True, trylast=True)
 def pytest_load_initial_conftests(early_config: pytest.Config, parser: pytest.Parser, args: list[str]) -> Any:
     """Expands the short forms, once the conftests have had their chance to claim them."""
-    short_forms = _list_unclaimed_short_forms(parser, args)
-    if short_forms:
-        # pytest has taken the value of an unknown option for a path, and would look for conftests only there.
-        expanded = _parse_expanded(early_config, parser, args, short_forms)
-        early_config.known_args_namespace.file_or_dir = expanded.file_or_dir
-    else:
-        expanded = early_config.known_args_namespace
+    options, short_forms = early_config.known_args_namespace, _list_unclaimed_short_forms(parser, args)
+    values = _find_values(args, short_forms - {"--trust-code"})
+
+    # pytest has taken the value of an unknown option for a path, and would look for conftests only there.
+    if options.file_or_dir and set(options.file_or_dir) <= set(values.values()):
+        is_at_root = early_config.invocation_params.dir == early_config.rootpath
+        options.file_or_dir += (is_at_root and early_config.getini("testpaths")) or ["."]
 
     # A conftest may import the firmware, so it is selected first. A project's own --firmware names something else.
-    firmware = expanded.brownout_firmware
-    is_selected = firmware is not None and ("--firmware" not in short_forms or _holds_firmware(Path(firmware)))
-    if is_selected:
-        _select_firmware(early_config, Path(firmware), is_trusted=expanded.brownout_trust_code)
+    firmware = options.brownout_firmware
+    if firmware is None and "--firmware" in values and _holds_firmware(Path(values["--firmware"])):
+        firmware = values["--firmware"]
+        options.file_or_dir = [path for path in options.file_or_dir if path != firmware]  # it may be a stranger's run
+    if firmware is not None:
+        is_trusted = options.brownout_trust_code or "--trust-code" in short_forms
+        _select_firmware(early_config, Path(firmware), is_trusted=is_trusted)
     yield
-    if short_forms:
-        args[:] = _expand(args, _list_unclaimed_short_forms(parser, args))
+    if short_forms := _list_unclaimed_short_forms(parser, args):
+        args[:] = [PREFIX + entry[2:] if entry.partition("=")[0] in short_forms else entry for entry in args]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -63,19 +65,21 @@ def pytest_cmdline_main(config: pytest.Config) -> None:
 
 def _list_unclaimed_short_forms(parser: pytest.Parser, args: Sequence[str]) -> set[str]:
     """Those among the arguments that no plugin or conftest has registered so far."""
-    given_forms = {argument.partition("=")[0] for argument in map(str, args)}.intersection(SHORT_FORMS)
+    given_forms = {argument.partition("=")[0] for argument in args}.intersection(SHORT_FORMS)
     if not given_forms:
         return set()
     _known, unknown_arguments = parser.parse_known_and_unknown_args(args)
     return given_forms.intersection(argument.partition("=")[0] for argument in unknown_arguments)
 
 
-def _expand(args: Sequence[str], short_forms: set[str]) -> list[str]:
-    return [PREFIX + entry[2:] if str(entry).partition("=")[0] in short_forms else entry for entry in args]
-
-
-def _parse_expanded(config: pytest.Config, parser: pytest.Parser, args: Sequence[str], short_forms: set[str]) -> Any:
-    return parser.parse_known_args(_expand(args, short_forms), namespace=copy(config.option))
+def _find_values(args: Sequence[str], names: set[str]) -> dict[str, str]:
+    """What follows each of these options. It never fails, since a project may own one that takes no value."""
+    values = {}
+    for argument, next_argument in zip(args, [*args[1:], ""], strict=False):
+        name, equals_sign, value = argument.partition("=")
+        if name in names:
+            values[name] = value if equals_sign else next_argument
+    return values
 
 
 def _holds_firmware(folder: Path) -> bool:
