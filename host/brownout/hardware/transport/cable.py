@@ -10,7 +10,7 @@ import errno
 import os
 import select
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -24,6 +24,8 @@ from brownout_node.transport.serial import CLIENT, EVENTS, MESH, HostDecoder, en
 from ...errors import RigError
 from ...history.consoles.lines import ConsoleLineReader
 from ...history.stand_ins import StandIns
+from ...history.types import BoardEvent
+from ...protocols.hooks import STATE_PAGE_EVENT
 from ...util.serial_path import control_line_states
 from .bridge import BoardBridge
 from .outbox import Outbox
@@ -57,6 +59,11 @@ OPEN_ERROR_ADVICE = {
     (errno.EAGAIN, errno.EBUSY): "is in use by another program; close it (a console, mpremote?)",
     (errno.EACCES, errno.EPERM): "cannot be opened: permission denied; is this user in the group that owns it?",
 }
+
+
+def weigh_events(events: Sequence[BoardEvent]) -> int:
+    """As how many ordinary events these count. A page of a board's state fills its ring like a dozen."""
+    return sum(12 if event.kind == STATE_PAGE_EVENT else 1 for event in events)
 
 
 class InputKeepingSerial(serial.Serial):
@@ -269,7 +276,7 @@ class Cable:
         if payload[0] == EVENTS and len(payload) > 5:
             previous_sequence, events = read_events(payload)
             new_events = self.telemetry.ingest(self.board, events, previous=previous_sequence)
-            self._unacknowledged_count += len(new_events)
+            self._unacknowledged_count += weigh_events(new_events)
             if (
                 self.bridge is not None
                 and self.bridge.is_fallback

@@ -20,7 +20,7 @@ from ...config.campaign.network import Network
 from ...config.rig.file import PlannedBoard
 from ...config.rig.sites import Sites, routes_config
 from ...hardware.flashing.next_release import convert_to_next_format
-from ...hardware.transport.cable import ACKNOWLEDGE_AFTER_EVENTS, ACKNOWLEDGE_AFTER_S
+from ...hardware.transport.cable import ACKNOWLEDGE_AFTER_EVENTS, ACKNOWLEDGE_AFTER_S, weigh_events
 from ...hardware.transport.mqtt import MessageHandler
 from ...hardware.transport.telemetry import Telemetry
 from ...history.events import MQTT, SERIAL
@@ -277,8 +277,8 @@ class SimWorld:
 
     def _ingest_cable_events(self, board: SimBoard, previous: int, events: bytes) -> None:
         self._trace_message(board.number, 0, events)
-        new_event_count = len(self.telemetry.ingest(board.name, events, SERIAL, previous=previous))
-        self._unacknowledged_event_counts[board.name] += new_event_count
+        new_events = self.telemetry.ingest(board.name, events, SERIAL, previous=previous)
+        self._unacknowledged_event_counts[board.name] += weigh_events(new_events)
         acknowledged = self.telemetry.acknowledged_position(board.name)
         if (
             acknowledged is not None
