@@ -10,11 +10,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ..config.campaign.fault_spec import MIN_FAULT_S, FaultSpec
-from ..config.campaign.slow_boots import planned_end_s
 from ..config.campaign.waits import UP, Wait
 from ..config.faults import kinds
 from ..config.faults.planned import PlannedFault
-from ..config.faults.voltage import total_sag_duration_s
 from ..execution.faults.holds import LINK_RULE
 from ..execution.faults.injector import ROUNDING_S
 from ..execution.script.injector import ScriptInjector
@@ -55,7 +53,7 @@ class OpenScript(ScriptInjector):
         """The first time that is still to come, and that no other step has."""
         now_s = math.ceil((self.campaign_clock.elapsed_s() + LEAD_S) / STEP_S) * STEP_S
         at_s = round(max(now_s, self._last_step_s + STEP_S), 2)
-        while at_s <= self._last_step_s or at_s in map(_find_end_s, self._timed_faults):
+        while at_s <= self._last_step_s or any(fault.end_s == at_s for fault in self._timed_faults):
             at_s = round(at_s + STEP_S, 2)
         return at_s
 
@@ -73,10 +71,10 @@ class OpenScript(ScriptInjector):
 
     def _end_next_timed_faults(self, until_s: float) -> bool:
         """Returns whether any were due by that time."""
-        end_s = min(map(_find_end_s, self._timed_faults), default=math.inf)
+        end_s = min((fault.end_s for fault in self._timed_faults), default=math.inf)
         if end_s > until_s:
             return False
-        due_faults = [fault for fault in self._timed_faults if _find_end_s(fault) == end_s]
+        due_faults = [fault for fault in self._timed_faults if fault.end_s == end_s]
         self._timed_faults = [fault for fault in self._timed_faults if fault not in due_faults]
         self._wait_and_carry_out(Moment(end_s, ends=due_faults))
         return True
@@ -149,12 +147,4 @@ class OpenScript(ScriptInjector):
         return duration_s
 
     def _find_last_end_s(self) -> float:
-        ends_s = [0.0]
-        for spec in self.specs.values():
-            is_sag = kinds.KINDS[spec.kind].handler == kinds.SUPPLY
-            ends_s.append(spec.at_s + (total_sag_duration_s(spec.for_s, spec.parameters) if is_sag else spec.for_s))
-        return round(max(ends_s), 6)
-
-
-def _find_end_s(fault: PlannedFault) -> float:
-    return round(planned_end_s(fault), 6)
+        return max((spec.end_s for spec in self.specs.values()), default=0.0)

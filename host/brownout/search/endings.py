@@ -67,7 +67,7 @@ def _board_names(drawn: Campaign) -> list[str]:
 
 
 def _with_fault(drawn: Campaign, fault: FaultSpec) -> Campaign:
-    duration_s = max(drawn.duration_s, round(fault.at_s + fault.for_s, 3))
+    duration_s = max(drawn.duration_s, round(fault.end_s, 3))
     return replace(drawn, duration_s=duration_s, faults=(*drawn.faults, fault))
 
 

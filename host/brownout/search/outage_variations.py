@@ -14,7 +14,7 @@ from ..config.campaign.file import Campaign, FaultSpec
 from ..config.campaign.shared_state import BoardInput
 from ..config.campaign.under_test import UnderTest
 from ..config.faults.kinds import KINDS
-from ..config.faults.outage_kinds import fault_end_s, group_into_outages, name_outage
+from ..config.faults.outage_kinds import group_into_outages, name_outage
 from .assumptions import list_excluded_kinds
 
 MAX_OUTAGES = 3
@@ -52,7 +52,7 @@ def draw_outage_campaign(campaign: Campaign, boards: Sequence[str], seed: int) -
     for outage in _choose_outages(outages, seed, random):
         start_s = at_s + random.uniform(0, max(MAX_PAUSE_S, under_test.every_s))
         faults += _vary_outage(outage, start_s, boards, random)
-        spans_s.append((start_s, max(map(fault_end_s, faults))))
+        spans_s.append((start_s, max(fault.end_s for fault in faults)))
         at_s = spans_s[-1][1] + INPUT_MARGIN_S
 
     # Packets are lost or late only for firmware that the campaign already troubles with its network.

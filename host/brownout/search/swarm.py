@@ -16,7 +16,6 @@ from ..config.campaign.file import Campaign, CheckLimits, FaultSpec, NemesisSpec
 from ..config.campaign.planner import FaultPlanner, is_drift_measurable, load_code_of
 from ..config.campaign.workload import PlannedOperation, WorkloadPlan
 from ..config.faults import kinds
-from ..config.faults.voltage import total_sag_duration_s
 from ..config.rig.file import PlannedBoard
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import PROTOCOLS, filter_protocols, single_board_config
@@ -255,9 +254,7 @@ class _RunGenerator:
         campaign, random = self.campaign, self.random
         faults = [*self._draw_scripted_faults(), *self._draw_nemesis_faults()]
         sags = [fault for fault in faults if kinds.KINDS[fault.kind].handler == kinds.SUPPLY]
-        duration_s = max(
-            self.faulty_s, *(fault.at_s + total_sag_duration_s(fault.for_s, fault.parameters) for fault in sags), 0.0
-        )
+        duration_s = max(self.faulty_s, *(sag.end_s for sag in sags), 0.0)
         minority_outage = (
             self._draw_minority_outage()
             if self.is_mixed_theme and random.random() < MINORITY_OUTAGE_PROBABILITY
@@ -301,7 +298,7 @@ class _RunGenerator:
         """Cuts the power of some wiped boards again, after they may have been readmitted."""
         random, cuts = self.random, []
         for index, fault in enumerate(faults):
-            at_s = fault.at_s + fault.for_s + random.uniform(0.8, 1.5)
+            at_s = fault.end_s + random.uniform(0.8, 1.5)
             if fault.kind == "wipe" and at_s < self.faulty_s - 0.1 and random.random() < 0.5:
                 selected_boards = (
                     random.choice(fault.select if isinstance(fault.select, tuple) else self.board_names),

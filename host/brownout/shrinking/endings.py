@@ -130,5 +130,5 @@ def _continue_fault(fault: FaultSpec, from_s: float, max_for_s: float) -> FaultS
 
 
 def _lasts_through(fault: FaultSpec, at_s: float) -> bool:
-    is_in_place = fault.at_s <= at_s and (FOR_GOOD in fault.parameters or at_s <= fault.at_s + fault.for_s)
+    is_in_place = fault.at_s <= at_s and (FOR_GOOD in fault.parameters or at_s <= fault.end_s)
     return is_in_place and fault.kind not in JOURNAL_LOSS_KINDS

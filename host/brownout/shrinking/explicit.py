@@ -108,9 +108,7 @@ def name_boards_for_rig(campaign: Campaign, rig: Rig) -> Campaign:
 def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread_clients: bool) -> Campaign:
     started_ns = int(run.history.manifest["began_ns"])
     faults = _to_explicit_faults(run_plan.faults, run.history)
-    duration_s = max(
-        [run_plan.duration_s + Manifest.of(run.history).waited_s, *(fault.at_s + fault.for_s for fault in faults)]
-    )
+    duration_s = max([run_plan.duration_s + Manifest.of(run.history).waited_s, *(fault.end_s for fault in faults)])
     until_s = math.inf if include_after_heal else duration_s
     model = run_plan.workload.get("model")
     witnessed = [operation for operation in all_operations(run.history) if operation.purpose != CLOSING]

@@ -29,8 +29,8 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import REQUIRED, TomlTable, short_repr, spelling_hint
 from ..faults import kinds
+from ..faults.lengths import TimedFault
 from ..faults.topics import MAX_REQUEST_LENGTH, PUBLISH_TOPIC
-from ..faults.voltage import total_sag_duration_s
 
 MIN_FAULT_S = 0.01
 MAX_DURATION_S = 86_400.0
@@ -39,7 +39,7 @@ Selector = str | tuple[str, ...]  # a selector word, random:K, or board names
 
 
 @dataclass(frozen=True)
-class FaultSpec:
+class FaultSpec(TimedFault):
     """One [[fault]] of a campaign. `place` is its location in the file, for error messages."""
 
     place: str
@@ -53,6 +53,12 @@ class FaultSpec:
     groups: tuple[tuple[str, ...], ...] | None = None
     parameters: Mapping[str, Any] = field(default_factory=dict)
     instead: str | None = None  # the kind to substitute if the rig does not support this one, or `nothing`
+
+    @property
+    def needed_duration_s(self) -> float:
+        """The least duration of a campaign with this fault. One that has no `for_s` only has to begin by then."""
+        length_s = self.length_s if kinds.KINDS[self.kind].has_duration else 0.0
+        return round(self.at_s + self.jitter_s + length_s, 6)
 
     def restrict_to_boards(self, filter_boards: Callable[[Sequence[str]], tuple[str, ...]]) -> FaultSpec | None:
         """Restricts the fault to the boards that `filter_boards` keeps. Returns None if too few remain."""
@@ -180,16 +186,16 @@ def read_fault(table: TomlTable, duration_s: float, *, has_wall_clocks: bool = F
     parameters = {key.name: value for key in kind.parameters if (value := values.pop(key.name)) is not None}
     parameters = {"ms": jump_ms} if is_jump else parameters
     parameters |= {kinds.FOR_GOOD: True} if is_lasting else {}
-    at_s, jitter_s, for_s = values["at_s"], values["jitter_s"], values.setdefault("for_s", MIN_FAULT_S * is_lasting)
-    total_s = total_sag_duration_s(for_s, parameters) if kind.handler == kinds.SUPPLY else for_s
-    if round(at_s + jitter_s + total_s, 6) > duration_s:
-        duration_text = "for_s" if total_s == for_s else f"the {total_s:g} s of all sags"
+    values.setdefault("for_s", MIN_FAULT_S * is_lasting)
+    fault = FaultSpec(table.key_path, **values, parameters=parameters)
+    if fault.needed_duration_s > duration_s:
+        duration_text = f"the {fault.length_s:g} s of all sags" if kind.handler == kinds.SUPPLY else "for_s"
         raise table.make_error(
             "at_s",
-            f"the fault may last until {at_s + jitter_s + total_s:g} s",
+            f"the fault may last until {fault.needed_duration_s:g} s",
             f"at_s + jitter_s + {duration_text} up to the campaign's duration_s = {duration_s:g}",
         )
-    return FaultSpec(table.key_path, **values, parameters=parameters)
+    return fault
 
 
 def _read_jump_ms(table: TomlTable, keys: TableKeys, has_wall_clocks: bool) -> int:

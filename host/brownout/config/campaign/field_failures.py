@@ -109,8 +109,8 @@ def read_outages(table: TomlTable, duration_s: float) -> OutageLog:
         _make_outage(f"{path.name}:{line}", kind, board, lead_s + start_s / speed, lead_s + end_s / speed)
         for board, start_s, end_s, line, kind, _times in outages
     ]
-    last = max(faults, key=lambda fault: fault.at_s + fault.for_s)
-    if (end_s := round(last.at_s + last.for_s, 6)) > duration_s:
+    last = max(faults, key=lambda fault: fault.end_s)
+    if (end_s := last.end_s) > duration_s:
         raise UsageError(
             f"{path.parent / last.place}: this outage lasts until {end_s:g} s, and the campaign ends at"
             f" {duration_s:g} s; set campaign.duration_s = {ceil(end_s)}, or raise outages.speed"

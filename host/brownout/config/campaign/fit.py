@@ -225,7 +225,7 @@ def with_duration(campaign: Campaign, duration_s: float) -> Campaign:
         for fault in campaign.faults
         if not (repetition and kinds.FOR_GOOD in fault.parameters)
     )
-    faults = tuple(fault for fault in repeated_faults if fault.at_s + fault.jitter_s + fault.for_s <= duration_s)
+    faults = tuple(fault for fault in repeated_faults if fault.needed_duration_s <= duration_s)
     if len(faults) > MAX_REPEATED_FAULTS:
         raise UsageError(
             f"--for: campaign {campaign.name!r} would have {len(faults)} faults; allowed: {MAX_REPEATED_FAULTS}."

@@ -266,7 +266,7 @@ def is_drift_measurable(ppm: float, for_s: float) -> bool:
 
 def _skew_end_s(fault: PlannedFault) -> float:
     """When the clock runs again: it stands still for as long as it was ahead."""
-    return round(fault.at_s + fault.for_s + int(fault.parameters["ms"]) / 1000, 3)
+    return round(fault.end_s + int(fault.parameters["ms"]) / 1000, 3)
 
 
 def progress_needs(campaign: Campaign) -> str:

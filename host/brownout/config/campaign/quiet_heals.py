@@ -67,4 +67,4 @@ def _stops_all_at_once(fault: PlannedFault, board_count: int) -> bool:
 
 
 def _find_end_s(fault: PlannedFault) -> float:
-    return float("inf") if FOR_GOOD in fault.parameters else round(fault.at_s + fault.for_s, 3)
+    return float("inf") if FOR_GOOD in fault.parameters else round(fault.end_s, 3)

@@ -32,8 +32,8 @@ def with_boot_pauses(plan: Plan, boot_s: float, switch_times: Mapping[str, Switc
     switch_times: by board, as far as they are known.
     """
     faults, duration_s = plan.faults, plan.duration_s
-    for index in sorted(range(len(faults)), key=lambda index: planned_end_s(faults[index])):
-        fault, end_s = faults[index], planned_end_s(faults[index])
+    for index in sorted(range(len(faults)), key=lambda index: faults[index].end_s):
+        fault, end_s = faults[index], faults[index].end_s
         if not restarts_boards(fault):
             continue
         next_start_s = min((other.at_s for other in faults if other.at_s >= end_s and other is not fault), default=None)
@@ -50,12 +50,8 @@ def restarts_boards(fault: PlannedFault) -> bool:
     return fault.kind in POWER_FAULTS or (fault.kind in KINDS and bool(KINDS[fault.kind].power_effect))
 
 
-def planned_end_s(fault: PlannedFault) -> float:
-    return fault.at_s + fault.for_s
-
-
 def _switching_s(fault: PlannedFault, switch_times: Mapping[str, SwitchTime]) -> float:
-    """How much longer than `for_s` the fault takes from its first command to its last."""
+    """How much longer than planned the fault takes from its first command to its last."""
     slowest_boards = sorted(switch_times, key=lambda board: switch_times[board].seconds)[-1:]
     boards = fault.boards or slowest_boards  # the proposer is not known yet
     seconds_by_switch: dict[str, float] = defaultdict(float)
@@ -64,13 +60,10 @@ def _switching_s(fault: PlannedFault, switch_times: Mapping[str, SwitchTime]) ->
     together_s = max(seconds_by_switch.values(), default=0.0)
     if stagger_s := float(fault.parameters.get("stagger_s", 0.0)):
         return sum(seconds_by_switch.values()) + stagger_s * (len(boards) - 1) + together_s
-    return int(fault.parameters.get("times", 1)) * (2 * together_s + float(fault.parameters.get("period_s", 0.0)))
+    return int(fault.parameters.get("times", 1)) * 2 * together_s
 
 
 def _shift_fault_for_pause(fault: PlannedFault, restart: PlannedFault, pause_s: float) -> PlannedFault:
-    """A fault that ends while `restart` still flaps is not extended, or it would hide the remaining flaps."""
-    if fault.at_s >= planned_end_s(restart):
+    if fault.at_s >= restart.end_s:
         return replace(fault, at_s=fault.at_s + pause_s)
-    flapping_s = int(restart.parameters.get("times", 1)) * float(restart.parameters.get("period_s", 0.0))
-    outlasts_restart = planned_end_s(fault) > restart.at_s + max(restart.for_s, flapping_s)
-    return replace(fault, for_s=fault.for_s + pause_s) if outlasts_restart else fault
+    return replace(fault, for_s=fault.for_s + pause_s) if fault.end_s > restart.end_s else fault

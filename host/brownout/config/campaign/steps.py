@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
-from ..faults.outage_kinds import fault_end_s
 from .fault_spec import FAULT_KEYS, FaultSpec
 from .file import CAMPAIGN_KEYS, Campaign
 from .shared_state import INPUT_KEYS, BoardInput
@@ -53,7 +52,7 @@ def list_steps(campaign: Campaign) -> list[Step]:
 
 def list_busy_spans(campaign: Campaign) -> list[tuple[float, float]]:
     """When each step begins and ends. Only faults take time."""
-    return [(step.at_s, fault_end_s(step) if type(step) is FaultSpec else step.at_s) for step in list_steps(campaign)]
+    return [(step.at_s, step.end_s if type(step) is FaultSpec else step.at_s) for step in list_steps(campaign)]
 
 
 def list_step_times(campaign: Campaign) -> list[float]:

@@ -6,8 +6,10 @@ kind that it does not try.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple, TypeVar
+
+from .lengths import TimedFault
 
 POWER_CUT, WRITE_CUT, FLICKER = "power cut", "power cut in a write", "flickering power"
 MANY_RECONNECTS, RETAINED_COMMAND = "many reconnects", "retained command"
@@ -112,24 +114,7 @@ PROJECT_KINDS = {
 KNOWN_KINDS = OUTAGE_KINDS | PROJECT_KINDS
 
 
-class TimedFault(Protocol):
-    """A fault of a campaign, or of a plan."""
-
-    @property
-    def kind(self) -> str: ...
-    @property
-    def at_s(self) -> float: ...
-    @property
-    def for_s(self) -> float: ...
-    @property
-    def parameters(self) -> Mapping[str, Any]: ...
-
-
 FaultT = TypeVar("FaultT", bound=TimedFault)
-
-
-def fault_end_s(fault: TimedFault) -> float:
-    return fault.at_s + float(fault.for_s or fault.parameters.get("times", 0) * fault.parameters.get("period_s", 0))
 
 
 def group_into_outages(faults: Iterable[FaultT]) -> list[list[FaultT]]:
@@ -139,7 +124,7 @@ def group_into_outages(faults: Iterable[FaultT]) -> list[list[FaultT]]:
         if not outages or (fault.at_s >= end_s and fault.at_s > outages[-1][-1].at_s):
             outages.append([])
         outages[-1].append(fault)
-        end_s = max(end_s, fault_end_s(fault))
+        end_s = max(end_s, fault.end_s)
     return outages
 
 
@@ -148,8 +133,8 @@ def name_outage(faults: Sequence[TimedFault]) -> str:
     if any("channel" in fault.parameters for fault in faults):
         return OTHER_CHANNEL
     restarts = [fault for fault in faults if fault.kind in (*POWER_CUT_FAULTS, "reset")]
-    booted_s = max(map(fault_end_s, restarts), default=-1.0)
-    lasting = [fault for fault in faults if fault_end_s(fault) > booted_s]
+    booted_s = max((fault.end_s for fault in restarts), default=-1.0)
+    lasting = [fault for fault in faults if fault.end_s > booted_s]
     descriptions, at_boot = {*map(_describe_fault, lasting or restarts)}, bool(lasting and restarts)
     if _SLOW_JOIN.fault in descriptions:  # the access point goes away only to make the boards join again
         descriptions.discard("roaming")

@@ -10,13 +10,14 @@ from typing import Any
 from ...on_gateway.links.rule import LinkRule
 from . import partitions
 from .kinds import AT_THE_END, ISOLATION_ACTIONS, ROAMING
+from .lengths import TimedFault
 
 # kind -> the parameter with its amount
 AMOUNT_PARAMETERS = {"loss": "percent", "delay": "ms", "bandwidth": "bytes_per_s"}
 
 
 @dataclass(frozen=True)
-class PlannedFault:
+class PlannedFault(TimedFault):
     """One fault of a plan.
 
     boards: the selected boards; empty, with `select` set, if they are known only at run time.
@@ -31,6 +32,10 @@ class PlannedFault:
     select: str | None = None
     when: str | None = None
     parameters: Mapping[str, Any] = field(default_factory=dict)
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> PlannedFault:
+        return cls(**{"at_s": 0.0, "for_s": 0.0, **entry, "boards": tuple(entry.get("boards", ()))})
 
     def to_json(self) -> dict[str, Any]:
         return {**asdict(self), "boards": list(self.boards), "parameters": _to_sorted_json(self.parameters)}

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from ...config.campaign.slow_boots import planned_end_s, restarts_boards
+from ...config.campaign.slow_boots import restarts_boards
 from ...config.faults import kinds
 from ...config.faults.planned import PlannedFault, link_rules
 from ...errors import RigError
@@ -143,7 +143,7 @@ class FaultInjector(SharedFaultState):
     def _is_hardware_behind(self, fault: PlannedFault) -> bool:
         """Whether a fault that was to end before this one is still going, or a board is still joining its network."""
         if unfinished := list(self._unfinished.values()):  # one that is meant to last may keep boards from joining
-            return any(other.at_s < fault.at_s and planned_end_s(other) <= fault.at_s for other in unfinished)
+            return any(other.at_s < fault.at_s and other.end_s <= fault.at_s for other in unfinished)
         return bool(self.list_joining_boards())
 
     def list_faults_in_place(self) -> list[PlannedFault]:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Collection, Hashable
 from dataclasses import dataclass, field
 
 from ...config.campaign.workload import ONSET_LEAD_S
-from ...config.faults.kinds import LINKS, OFF_WHEN_TRIGGERED, kind_named
+from ...config.faults.kinds import OFF_WHEN_TRIGGERED, kind_named
 from ...config.faults.planned import PlannedFault
 from ...history.fault_dates import date_beginning, date_end
 from ...history.types import FaultRecord, FaultStage, observed_changes
@@ -120,7 +120,7 @@ class FaultEdges:
 
         # The duration counts from the last switch.
         in_effect_ns = max((change.latest_ns for change in observed_changes([record])), default=record.at_ns)
-        followed.due_end_s = self._to_task_s(in_effect_ns) + find_planned_length_s(fault)
+        followed.due_end_s = self._to_task_s(in_effect_ns) + fault.held_s
         delay_s = max(self._end_delays_s.get((fault.kind, board), 0.0) for board in record.boards or [""])
         end_s = followed.due_end_s + delay_s
 
@@ -158,10 +158,3 @@ def find_avoided_boards(fault: PlannedFault, record: FaultRecord) -> set[str]:
     """The boards that the fault may keep from answering."""
     groups = record.evidence.get("parameters", fault.parameters).get("groups")
     return set(record.boards) - set(max(groups, key=len) if groups else ())
-
-
-def find_planned_length_s(fault: PlannedFault) -> float:
-    """A flapping link ends when it returns for the last time, in the middle of its last cycle."""
-    kind = kind_named(fault.kind)
-    is_flapping = kind.is_intermittent and kind.handler == LINKS
-    return fault.for_s * (1 - 0.5 / float(fault.parameters.get("times", 3)) if is_flapping else 1)

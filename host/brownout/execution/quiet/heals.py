@@ -18,12 +18,11 @@ from dataclasses import dataclass
 from functools import partial
 
 from ...config.campaign.quiet_heals import Heal, prevents_agreement
-from ...config.faults.kinds import OFF_WHEN_TRIGGERED, SUPPLY, kind_named
+from ...config.faults.kinds import OFF_WHEN_TRIGGERED, kind_named
 from ...config.faults.planned import PlannedFault
-from ...config.faults.voltage import total_sag_duration_s
 from ...history.types import FaultRecord, FaultStage
 from ..faults.injector import FaultInjector
-from ..load.fault_edges import find_avoided_boards, find_planned_length_s
+from ..load.fault_edges import find_avoided_boards
 from ..load.requests import RequestLoop
 from .agreement import Agreement
 from .last_writes import LastWrites
@@ -78,7 +77,7 @@ class QuietHeals:
     def _expect_end(self, fault: PlannedFault, record: FaultRecord) -> None:
         loop = self._loop
         self._avoided_boards[fault.id] = set(fault.parameters.get("to") or find_avoided_boards(fault, record))
-        length_s = _find_length_s(fault)
+        length_s = fault.held_s
         lead_s = min(MAX_LEAD_S, MAX_LEAD_SHARE * length_s)
         silent_from_s = loop.task.now_s() + length_s - lead_s
         begin = partial(self._begin_silence, self._heal_by_fault[fault.id], silent_from_s + lead_s / 2)
@@ -144,12 +143,3 @@ class QuietHeals:
     def _end_silence(self) -> None:
         self._silence, self._faults_wait_until_s = None, self._loop.task.now_s() + WARM_UP_S
         self._loop.end_silence()
-
-
-def _find_length_s(fault: PlannedFault) -> float:
-    """From when a fault acts until it lets go for the last time."""
-    if fault.kind == "power_flap":
-        return (float(fault.parameters.get("times", 3)) - 0.5) * float(fault.parameters.get("period_s", 0.3))
-    if kind_named(fault.kind).handler == SUPPLY:
-        return total_sag_duration_s(fault.for_s, fault.parameters)
-    return find_planned_length_s(fault)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-from ...config.campaign.slow_boots import planned_end_s, restarts_boards
+from ...config.campaign.slow_boots import restarts_boards
 from ...config.campaign.waits import ANSWERED, PROVEN, Wait, list_barrier_rules
 from ...config.faults.kinds import KEEPS_CONNECTIONS_KINDS, LINK_KINDS
 from ...config.faults.planned import PlannedFault
@@ -119,7 +119,7 @@ class ClientScriptInjector(ScriptInjector):
         """A restart would swallow an earlier fault with a trigger on its board, whose proof may be on its way."""
         restarted_boards = {board for fault in moment.starts if restarts_boards(fault) for board in fault.boards}
         for fault in list(self._unfinished.values()):
-            if has_trigger(fault) and planned_end_s(fault) <= moment.at_s and restarted_boards & {*fault.boards}:
+            if has_trigger(fault) and fault.end_s <= moment.at_s and restarted_boards & {*fault.boards}:
                 self._wait_until(partial(self._has_reached, FaultStage.PROVEN, fault), STRIKE_TIMEOUT_S)
 
     def _list_overdue_strikes(self, at_s: float) -> list[PlannedFault]:
@@ -127,7 +127,7 @@ class ClientScriptInjector(ScriptInjector):
         return [
             fault
             for fault in list(self._unfinished.values())
-            if has_trigger(fault) and FaultStage.PROVEN in self._stages[fault.id] and planned_end_s(fault) <= at_s
+            if has_trigger(fault) and FaultStage.PROVEN in self._stages[fault.id] and fault.end_s <= at_s
         ]
 
     def _lift_rules(self, rule_ids: Sequence[str]) -> None:

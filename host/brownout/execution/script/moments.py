@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
-from ...config.campaign.slow_boots import planned_end_s
 from ...config.campaign.waits import Wait
 from ...config.campaign.workload import LoadPeriod, PlannedOperation
 from ...config.faults.kinds import FOR_GOOD, KINDS, OFF_WHEN_TRIGGERED
@@ -55,7 +54,7 @@ def list_moments(
     for fault in faults:
         moment_at(fault.at_s).starts.append(fault)
         if has_scripted_end(fault):
-            moment_at(planned_end_s(fault)).ends.append(fault)
+            moment_at(fault.end_s).ends.append(fault)
     for index, request in enumerate(requests):
         moment_at(min(duration_s, request.at_s)).requests.append(index)
         if isinstance(request, PlannedOperation):

@@ -29,6 +29,7 @@ from ...checkers.analysis.timeline.mishaps import is_stall_of_host
 from ...checkers.analysis.timeline.views import ViewChange
 from ...config.campaign.workload import AFTERMATH_S, ONSET_S
 from ...config.faults.kinds import CANDIDATES, SPARED
+from ...config.faults.planned import PlannedFault
 from ...history.fault_dates import Dated
 from .fault_summary import (
     CUT_SHORT,
@@ -157,7 +158,9 @@ class FaultFigures:
 
     def _planned_end_s(self, outage: Outage) -> float:
         planned = self._run.planned_faults.get(outage.fault, {})
-        return round(float(planned.get("at_s", outage.from_ns) + planned.get("for_s", 0.0)), 3)
+        if "for_s" not in planned:
+            return outage.from_ns  # without a plan, no two faults end together
+        return round(PlannedFault.from_json(planned).end_s, 3)
 
     # Downtime.
 

@@ -161,7 +161,7 @@ class LiveState:
         )
         self._dirty_sections.add("votes")
         for entry in plan.get("faults", ()):
-            fault = PlannedFault(**{"at_s": 0.0, "for_s": 0.0, **entry, "boards": tuple(entry.get("boards", ()))})
+            fault = PlannedFault.from_json(entry)
             self._planned_faults[fault.id] = fault
             self.faults.setdefault(
                 fault.id,

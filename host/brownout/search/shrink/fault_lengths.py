@@ -39,7 +39,7 @@ def _measure_faults(campaign: Campaign) -> dict[Target, float]:
     spans_s: dict[Target, tuple[float, float]] = {}
     longest_s: dict[Target, float] = defaultdict(float)
     for fault in sorted(campaign.faults, key=lambda fault: fault.at_s):
-        end_s = math.inf if FOR_GOOD in fault.parameters else fault.at_s + fault.for_s
+        end_s = math.inf if FOR_GOOD in fault.parameters else fault.end_s
         for target in _list_targets(fault, boards):
             from_s, until_s = spans_s.get(target, (0.0, -math.inf))
             spans_s[target] = (from_s, max(until_s, end_s)) if fault.at_s <= until_s else (fault.at_s, end_s)

@@ -14,7 +14,6 @@ from ...config.campaign.file import Campaign, FaultSpec
 from ...config.campaign.steps import cut_steps, retime_events
 from ...config.campaign.steps import stretch_campaign as stretch_campaign
 from ...config.faults.kinds import FOR_GOOD, JOURNAL_LOSS_KINDS, KINDS, POWER_FAULTS, SUPPLY
-from ...config.faults.voltage import total_sag_duration_s
 from ..swarm import fewest_voters
 
 MIN_DURATION_S = 0.5
@@ -63,8 +62,7 @@ def truncate_campaign(campaign: Campaign, duration_s: float) -> Campaign:
 def make_room_for_sags(campaign: Campaign) -> Campaign:
     """A sag takes longer than its `for_s`, and a file is refused if its campaign ends before the voltage is back."""
     sags = (fault for fault in campaign.faults if KINDS[fault.kind].handler == SUPPLY)
-    ends_s = (sag.at_s + sag.jitter_s + total_sag_duration_s(sag.for_s, sag.parameters) for sag in sags)
-    return replace(campaign, duration_s=max([campaign.duration_s, *(round(end_s, 6) for end_s in ends_s)]))
+    return replace(campaign, duration_s=max([campaign.duration_s, *(sag.needed_duration_s for sag in sags)]))
 
 
 def find_effect_time_s(fault: FaultSpec) -> float:

@@ -198,7 +198,7 @@ class CampaignShrinker:
         if not (self.campaign.faults or self.campaign.workload.operations):
             return
         last_event_s = max(
-            [fault.at_s + fault.for_s for fault in self.campaign.faults]
+            [fault.end_s for fault in self.campaign.faults]
             + [operation.at_s for operation in self.campaign.workload.operations]
         )
         self._accept_candidate_if_failing(truncate_campaign(self.campaign, last_event_s + 0.01))

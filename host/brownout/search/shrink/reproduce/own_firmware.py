@@ -11,7 +11,6 @@ from dataclasses import replace
 from ....config.campaign.file import Campaign
 from ....config.campaign.waits import MAX_WAIT_S, UP, Wait
 from ....config.faults.kinds import POWER_FAULTS
-from ....config.faults.outage_kinds import fault_end_s
 from ....config.rig.file import Rig
 from ....labs.simulated.rig_model import RigModel
 from ..failure_oracle import FailureOracle
@@ -42,7 +41,7 @@ def _wait_for_boots(campaign: Campaign) -> Campaign:
     under_test = campaign.under_test
     assert under_test is not None
     last_input_s = max((entry.at_s for entry in under_test.inputs if entry.at_s is not None), default=0.0)
-    ends_s = {round(fault_end_s(fault), 6) for fault in campaign.faults if fault.kind in POWER_FAULTS}
+    ends_s = {fault.end_s for fault in campaign.faults if fault.kind in POWER_FAULTS}
     ends_s -= {wait.at_s for wait in campaign.waits}
     within_s = min(under_test.back_within_s, MAX_WAIT_S)
     waits = (Wait(end_s, UP, within_s=within_s) for end_s in sorted(ends_s) if end_s < last_input_s)

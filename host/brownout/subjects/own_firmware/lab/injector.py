@@ -131,11 +131,11 @@ class RecoveryAwareInjector(FaultInjector):
 
     def should_prolong(self, fault: PlannedFault) -> bool:
         """Gives boards their planned time without a network after power-on, however slow their switches were."""
-        end_s = fault.at_s + fault.for_s
+        end_s = fault.end_s
         for cut in self._find_cuts_inside(fault):
             if cut.id in self._started_ns:
                 powered_s = min(self.recovery.power_on_times_ns(cut.boards)) / 1e9
-                if self._is_still_off(cut) or self.testbed.now_ns() / 1e9 < powered_s + end_s - cut.at_s - cut.for_s:
+                if self._is_still_off(cut) or self.testbed.now_ns() / 1e9 < powered_s + end_s - cut.end_s:
                     return True
         return False
 
@@ -144,7 +144,7 @@ class RecoveryAwareInjector(FaultInjector):
         if KINDS[fault.kind].group not in ("link", "broker") and not KINDS[fault.kind].leaves_command:
             return []
         cuts = (cut for cut in self.faults if KINDS[cut.kind].power_effect == POWERS_OFF and cut.boards)
-        return [cut for cut in cuts if fault.at_s <= cut.at_s + cut.for_s < fault.at_s + fault.for_s]
+        return [cut for cut in cuts if fault.at_s <= cut.end_s < fault.end_s]
 
     def _is_still_off(self, cut: PlannedFault) -> bool:
         with self._lock:
@@ -183,6 +183,6 @@ class RecoveryAwareInjector(FaultInjector):
             overdue_faults = [
                 other
                 for other in self._active_faults
-                if other.at_s < fault.at_s and (fault.at_s >= other.at_s + other.for_s or counts_tries(other))
+                if other.at_s < fault.at_s and (fault.at_s >= other.end_s or counts_tries(other))
             ]
         return any(not (other.boards and fault.boards) or {*other.boards} & {*fault.boards} for other in overdue_faults)

@@ -10,7 +10,8 @@ from math import inf
 from typing import Any, NamedTuple
 
 from ....config.campaign.shared_state import BoardInput
-from ....config.faults.outage_kinds import TimedFault, fault_end_s, group_into_outages
+from ....config.faults.lengths import TimedFault
+from ....config.faults.outage_kinds import group_into_outages
 from ....errors import RigError
 from .requests import Publish, fill_placeholders
 
@@ -30,7 +31,7 @@ def iter_due_inputs(
     inputs: Sequence[BoardInput], faults: Sequence[TimedFault], duration_s: float, *, throughout: bool = False
 ) -> Iterator[DueInput]:
     """In order of time. throughout: which of the two sorts of input."""
-    middles_s = [(outage[0].at_s + max(map(fault_end_s, outage))) / 2 for outage in group_into_outages(faults)]
+    middles_s = [(outage[0].at_s + max(fault.end_s for fault in outage)) / 2 for outage in group_into_outages(faults)]
 
     def iter_own(index: int, entry: BoardInput) -> Iterator[DueInput]:
         first_s = entry.every_s if entry.at_s is None else entry.at_s

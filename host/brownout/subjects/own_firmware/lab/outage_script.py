@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ....config.campaign.planner import Plan
-from ....config.campaign.slow_boots import planned_end_s
 from ....config.faults.kinds import KINDS, POWERS_OFF
 from ....config.faults.planned import PlannedFault
 from ....execution.script.injector import POLL_S, ScriptInjector, describe_fault
@@ -113,7 +112,7 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
         They may not get ready while another fault lasts. That one ends on time, unless a step belongs in it.
         """
         for fault in list(self._unfinished.values()):
-            turn, end_s = self._end_turns.get(fault.id), planned_end_s(fault)
+            turn, end_s = self._end_turns.get(fault.id), fault.end_s
             if turn is None or turn.is_set() or end_s > at_s + waited_s:
                 continue
             inner_moments = [moment for moment in self._moments if at_s - POLL_S <= moment.at_s < end_s]

@@ -16,7 +16,7 @@ from dataclasses import replace
 from ....config.campaign.file import Campaign
 from ....config.campaign.shared_state import BoardInput
 from ....config.campaign.steps import list_steps, retime_events
-from ....config.faults.outage_kinds import fault_end_s, group_into_outages
+from ....config.faults.outage_kinds import group_into_outages
 
 
 class JoinedStretches:
@@ -62,7 +62,7 @@ def keep_outages(campaign: Campaign, indexes: Collection[int]) -> Campaign:
         start_s = faults[0].at_s
         if index in indexes:
             new_start_s = timeline.add(start_s, end_s)
-            over_s = new_start_s + max(fault_end_s(fault) + fault.jitter_s for fault in faults) - start_s
+            over_s = new_start_s + max(fault.end_s + fault.jitter_s for fault in faults) - start_s
             timeline.pause_until(over_s)
             settled_s = over_s + settling_s
             continue

@@ -10,7 +10,7 @@ from math import ceil
 from ....config.campaign.file import Campaign, FaultSpec
 from ....config.campaign.under_test import UnderTest
 from ....config.faults.kinds import ROAMING, WEB_ERRORS
-from ....config.faults.outage_kinds import MANY_RECONNECTS, RETAINED_COMMAND, fault_end_s
+from ....config.faults.outage_kinds import MANY_RECONNECTS, RETAINED_COMMAND
 from ....contracts import Support
 from ....execution.faults.world import AGE_PARTS
 from ..checks.contacts import MIN_HABIT_CONTACTS, MIN_HABIT_S
@@ -123,7 +123,7 @@ def schedule_outages(campaign: Campaign, targets: FaultTargets) -> Campaign:
             faults += [replace(fault, at_s=at_s) for fault in outage]
             is_watched = outage[0].kind == "isolate" and not outage[0].parameters and _may_be_restless(targets)
             pause_s = find_watching_time_s(targets.keep_alive_s) if is_watched else PAUSE_S
-            at_s += round(max(map(fault_end_s, outage)) + pause_s)
+            at_s += round(max(fault.end_s for fault in outage) + pause_s)
     under_test = replace(campaign.under_test, by_kind=bool(faults), not_applicable=_find_inapplicable_kinds(targets))
     return replace(campaign, faults=tuple(faults), duration_s=at_s, under_test=under_test)
 
