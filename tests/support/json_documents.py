@@ -49,6 +49,9 @@ duration_s = 4
 [timing]
 notice_absence = 0
 
+[workload]
+further_round = false
+
 [checks]
 progress_within_s = 0.1
 converge_within_s = 0.1

@@ -264,9 +264,10 @@ class Truth:
         known = [share for share in shares if share is not None]
         return None if shares[1] is None else Between(min(known), max(known))
 
-    def catch_up_store(self, healed, only=None):
+    def catch_up_store(self, healed, only=None, gone=frozenset()):
         then = self.at(healed)
-        versions_at_heal = [(key, version) for board in then.running for key, version in then.had[board].items()]
+        survivors, only = then.running - gone, frozenset(then.boards) - gone if gone else only
+        versions_at_heal = [(key, version) for board in survivors for key, version in then.had[board].items()]
         return self.time_until_all(
             healed,
             only,
@@ -576,7 +577,11 @@ class Truth:
     def fault_row(self, fault):
         begin, end = fault["begin"], fault["end"]
         edges = [self.zero, self.end, *(other[edge] for other in self.faults for edge in ("begin", "end"))]
-        store = self.catch_up_store(self.recovered(fault)) if self.updates and fault["is_healed"] else None
+        # Boards that are cut off for good go on running, but only the survivors can catch up.
+        lasting = [other for other in self.faults if not other["is_healed"] and other["begin"] <= end]
+        is_cut_off = any(other["kind"] in ("isolate", "split", "one_way") for other in lasting)
+        gone = frozenset(self.history.manifest.get("lost_boards", ()) if is_cut_off else ())
+        store = self.catch_up_store(self.recovered(fault), None, gone) if self.updates and fault["is_healed"] else None
         log = self.catch_up_log(self.recovered(fault)) if "vote" in self.protocols and fault["is_healed"] else None
         views = {
             name: [time for _, time in self.wrong_views(fault, name == "heal")]

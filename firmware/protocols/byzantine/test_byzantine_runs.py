@@ -71,6 +71,7 @@ def test_byzantine_faults_require_adversary_protocol() -> None:
         plan(parse_campaign_text(text), SIM_RIG, 1)
 
 
+@pytest.mark.schedule_only
 def test_malicious_board_reports_turning_and_healing() -> None:
     simulated = run_on_sim(
         parse_campaign_text(CAMPAIGN_HEADER.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 1.0\nfor_s = 1.0\n')

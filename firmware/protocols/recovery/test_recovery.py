@@ -178,6 +178,7 @@ def test_restore_racing_peer_copy_converges(seed: int) -> None:
     assert cluster.run_until(lambda: register_values(cluster, 3) == register_values(cluster, 1), 5000)
 
 
+@pytest.mark.schedule_only
 def test_cut_between_storing_and_reporting_admission_is_valid() -> None:
     text = (
         '[campaign]\nname = "t"\nvoters = 3\nduration_s = 5\nprotocols = ["vote", "recovery"]\n'

@@ -15,7 +15,10 @@ WRONG = "the share of operations that succeeded without a retry at another board
 
 
 def check(run: Run) -> Check:
-    findings, operations = Findings("availability"), run.history.operations
+    findings = Findings("availability")
+    operations = [
+        operation for operation in run.history.operations if run.is_before_further_round(operation.invoked_ns)
+    ]
     required_fraction = run.plan.workload.availability
     timeout_ns = int(run.plan.workload.operation_timeout_s * 1e9)
     failed = [operation for operation in operations if not _has_succeeded(operation)]

@@ -8,10 +8,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from itertools import takewhile
 
+from ..config.campaign.network import abbreviate_boards
 from ..history.finding_kinds import FindingKind, Remedy
 from ..history.types import BoardEvent
+from ..util.plurals import join_names
 from .analysis.holdings.gossip_spread import SpreadMeter
 from .analysis.holdings.holdings import Update
 from .analysis.holdings.store_holdings import read_item
@@ -24,6 +27,9 @@ from .evidence import EvidenceSource, Findings, deadline
 DIGEST_KINDS = frozenset({"digest"})
 SYNC_LAPS = 2
 DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
+HEAL_WITHOUT_OTHER_FAULTS = "run that fault without others beside it, or raise `converge_within_s`"
+# (a board, a peer) -> the stretches in which the peer's updates have to reach the board, each with their limit
+PairDeadlines = Callable[[str, str], Iterable[tuple[list[Span], int]]]
 
 
 def last_boot_digests(run: Run, board: str, protocol: str) -> list[BoardEvent]:
@@ -94,25 +100,19 @@ def pair_bound_ns(run: Run) -> int:
     return run.converge_ns + SYNC_LAPS * (len(run.boards) - 1) * run.setting("sync_period_ms") * 1_000_000
 
 
-def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter, *, needs_all_boards: bool = False) -> None:
-    """Checks that a board gets in time each update that a board within its reach has, whatever the faults elsewhere.
+def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter) -> None:
+    """Checks that a built-in store gets in time each update that a board within its reach has."""
+    if run.outages:
+        check_updates_arrive(run, findings, meter, partial(_list_store_deadlines, run))
 
-    needs_all_boards: the protocol promises that only while all boards and links are untouched.
-    """
-    if not run.outages or not run.has_examination or run.ended_ns - run.zero_ns < run.converge_ns:
+
+def check_updates_arrive(run: Run, findings: Findings, meter: SpreadMeter, list_deadlines: PairDeadlines) -> None:
+    """Checks the rule of convergence: what a running board holds reaches each one that it can reach, in time."""
+    if not run.has_examination or run.ended_ns - run.zero_ns < run.converge_ns:
         return
     for board in run.boards:
-        has_lost_journal = _has_lost_journal(run, board)
-        for update in meter.holdings.updates:
-            # Nearly every update arrives in time, and needs no look at the timeline.
-            arrival_ns = NEVER_NS if has_lost_journal else meter.latest_arrival_ns(board, update, update.at_ns)
-            if arrival_ns - update.at_ns <= run.converge_ns:
-                continue
-            if not overlaps_of(
-                run.stretches.across_standstills.of_boards(board), update.at_ns, arrival_ns, run.converge_ns
-            ):
-                continue
-            for peer, from_ns, limit_ns in _iter_deadlines(run, meter, board, update, arrival_ns, needs_all_boards):
+        for update, lacking_ns in _iter_late_updates(run, meter, board):
+            for peer, from_ns, limit_ns in _iter_deadlines(run, meter, board, update, lacking_ns, list_deadlines):
                 end_ns = run.timeline.find_deadline_ns(from_ns, limit_ns, ())
                 clear_spans = run.timeline.clear_stretches(from_ns, end_ns, ())
                 if run.piece.has(end_ns) and _surely_lacks(meter, board, update, clear_spans):
@@ -127,6 +127,34 @@ def check_every_stretch(run: Run, findings: Findings, meter: SpreadMeter, *, nee
                         peers=[peer],
                     )
                     return
+
+
+def _iter_late_updates(run: Run, meter: SpreadMeter, board: str) -> Iterator[tuple[Update, Span]]:
+    """Yields each update that the board lacked for a whole limit in which it worked, and when it lacked that."""
+    # A board that has lost its state lacks the older updates again.
+    for life_from_ns, life_until_ns in meter.holdings.list_lives(board):
+        if life_until_ns - life_from_ns <= run.converge_ns:
+            continue
+        for update in meter.holdings.updates[: meter.updates_between(-NEVER_NS, life_until_ns).stop]:
+            from_ns = max(update.at_ns, life_from_ns)
+            until_ns = min(life_until_ns, meter.latest_arrival_ns(board, update, from_ns))
+            # Nearly every update arrives in time, and needs no look at the timeline.
+            if until_ns - from_ns <= run.converge_ns:
+                continue
+            if overlaps_of(run.stretches.across_standstills.of_boards(board), from_ns, until_ns, run.converge_ns):
+                yield update, (from_ns, until_ns)
+
+
+def report_missed_heals(run: Run, findings: Findings, *states: str) -> None:
+    """Keeps a run from being valid if it gave up waiting for the boards, and no check could blame them for that."""
+    for missed in run.manifest.missed_heals if run.piece.is_last and not findings.invalid else ():
+        if missed["state"] in states:
+            boards, cause = abbreviate_boards(missed["boards"]), join_names(missed["faults"]) or "the last fault"
+            findings.open(
+                f"{boards} had not caught up {missed['waited_s']:.1f} s after {cause}; the limit is"
+                f" {run.converge_ns / 1e9:g} s, but another fault or a lack of events may excuse that",
+                remedy=HEAL_WITHOUT_OTHER_FAULTS,
+            )
 
 
 def _surely_lacks(meter: SpreadMeter, board: str, update: Update, spans: Iterable[Span]) -> bool:
@@ -150,18 +178,22 @@ def _has_lost_journal(run: Run, board: str) -> bool:
     return board in run.past.wiped_boards or run.lost_journal_after(board, 0)
 
 
-def _iter_deadlines(
-    run: Run, meter: SpreadMeter, board: str, update: Update, until_ns: int, needs_all_boards: bool
-) -> Iterator[tuple[str, int, int]]:
-    """Yields (a board that had the update, from when, the limit) for each deadline that ends before `until_ns`."""
+def _list_store_deadlines(run: Run, board: str, peer: str) -> list[tuple[list[Span], int]]:
     lasting = run.stretches.across_standstills
+    deadlines = [(lasting.of_cluster, run.converge_ns)]
+    # A board that refills a lost journal may need others than this peer for that.
+    if not (_has_lost_journal(run, board) or _has_lost_journal(run, peer)):
+        deadlines.append((lasting.of_boards(board, peer), pair_bound_ns(run)))
+    return deadlines
+
+
+def _iter_deadlines(
+    run: Run, meter: SpreadMeter, board: str, update: Update, lacking_ns: Span, list_deadlines: PairDeadlines
+) -> Iterator[tuple[str, int, int]]:
+    """Yields (a board that had the update, from when, the limit) for each deadline that ends in that period."""
     for peer in (other for other in run.boards if other != board):
-        cases = [(lasting.of_cluster, run.converge_ns)]
-        # A board that refills a lost journal may need others than this peer for that.
-        if not (needs_all_boards or _has_lost_journal(run, board) or _has_lost_journal(run, peer)):
-            cases.append((lasting.of_boards(board, peer), pair_bound_ns(run)))
-        for stretches, limit_ns in cases:
-            for start_ns, end_ns in overlaps_of(stretches, update.at_ns, until_ns, limit_ns):
+        for stretches, limit_ns in list_deadlines(board, peer):
+            for start_ns, end_ns in overlaps_of(stretches, *lacking_ns, limit_ns):
                 from_ns = meter.latest_arrival_ns(peer, update, start_ns)
                 if run.timeline.find_deadline_ns(from_ns, limit_ns, ()) <= min(end_ns, recorded_until_ns(run, board)):
                     yield peer, from_ns, limit_ns

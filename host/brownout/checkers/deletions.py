@@ -12,7 +12,6 @@ from .evidence import Findings
 from .examination import report_failures
 
 WRONG = "the gossip store did not free the room of deleted keys"
-BRING_BOARDS_BACK = "bring that board back, or leave it out with `brownout rig set-aside`, and run it again"
 
 
 def check(run: Run) -> Check:
@@ -28,10 +27,9 @@ def check(run: Run) -> Check:
         if count > store_keys:
             return findings.check(f"{board} wrote and deleted {count} keys, in a store for {store_keys}")
 
-    # The campaign has no fault that lasts, so nobody has planned this loss.
+    # Whether the campaign can do without those boards is for the check `faults` to say.
     if run.lost_boards:
-        detail = f"not tested, since the others keep deleted keys for the lost {join_names(sorted(run.lost_boards))}"
-        findings.open(detail, remedy=BRING_BOARDS_BACK)
+        return findings.not_tested(f"the others keep deleted keys for the lost {join_names(sorted(run.lost_boards))}")
     if "failures" not in record or record["failures"]:
         return findings.not_tested("the final reads did not get that far")
     return findings.not_tested("the clients' keys may have filled the store")

@@ -8,11 +8,19 @@ from __future__ import annotations
 from itertools import pairwise, product
 
 from ..history.finding_kinds import FindingKind
+from ..history.held_versions import STORE
 from ..history.types import BoardEvent, Check
 from .analysis.holdings.gossip_spread import SpreadMeter
 from .analysis.run.run import Run
 from .analysis.timeline.stretches import overlaps_of
-from .convergence import check_convergence, check_every_stretch, check_spread_deadline, pair_bound_ns, recorded_until_ns
+from .convergence import (
+    check_convergence,
+    check_every_stretch,
+    check_spread_deadline,
+    pair_bound_ns,
+    recorded_until_ns,
+    report_missed_heals,
+)
 from .evidence import Findings, deadline, step
 from .gossip_store import UPDATE_KINDS, GossipItem, gossip_digests, iter_board_updates, reconstruct_store
 
@@ -40,6 +48,7 @@ def check(run: Run) -> Check:
     if not findings.invalid and run.has_examination and run.store is not None and _fits_in_store(run):
         check_every_stretch(run, findings, run.store)
         _check_boards_listen(run, findings, run.store)
+        report_missed_heals(run, findings, STORE)
     if run.has_examination and run.piece.is_whole:
         _check_store_limit(run.whole, findings)
     converged_after_s = findings.metrics.get("converged_after_s")

@@ -259,7 +259,7 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
 
 def _describe_figures(document: VerdictDocument, layout: Layout, is_folded: bool) -> list[Line]:
     """The main metrics: a line for the whole run, one for each fault, and what their names and marks mean."""
-    from ..output.report import convergence, incidents, outage_text
+    from ..output.report import convergence, incidents, outage_text, recovery_text
 
     metrics = document.get("metrics", {})
     lines = _describe_own_metrics(document["checks"], layout)
@@ -272,13 +272,15 @@ def _describe_figures(document: VerdictDocument, layout: Layout, is_folded: bool
         lines += layout.wrap("spread     ", summary)
     if outages_text := outage_text.describe_outages_without_fault(metrics):
         lines += layout.wrap("downtime   ", outages_text, "yellow")
-    if len(metrics["faults"]) > convergence.MAX_FAULTS_IN_ORDER:
+    if convergence.has_many_faults(metrics["faults"]):
         lines += _summarise_faults(metrics["faults"], layout, has_room=not is_folded)
     else:
         columns = convergence.MAIN_COLUMNS if is_folded else convergence.TERMINAL_COLUMNS
         table = convergence.fault_table(metrics["faults"], columns)
         header, rows = convergence.drop_gaps_between_requests(table)
         lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
+    if reason := recovery_text.explain_untested_recovery(metrics["faults"]):
+        lines += layout.wrap("recovery   ", f"not tested: {reason}", "yellow")
     texts = [text for text, _style in lines]
     for note in filter(None, [*convergence.explain_columns(texts), convergence.explain_marks(texts)]):
         lines += layout.wrap("", note, "dim")

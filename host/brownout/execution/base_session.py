@@ -1,9 +1,9 @@
 """Carries out one run of any subject: starts the boards, applies the load and the faults, and heals them.
 
-A run ends in a fixed order: all faults are healed, the boards get time to work again, clients make their final reads,
-the boards' last events are collected, and each board is examined. A subject's session fills in these steps, which are
-the public methods below. The same code runs in real and in simulated time, because it waits only through the testbed's
-clock. Checkers give the verdict.
+A run ends in a fixed order: all faults are healed, a further round repeats some, the boards get time to work again,
+clients make their final reads, the boards' last events are collected, and each board is examined. A subject's session
+fills in these steps, which are the public methods below. The same code runs in real and in simulated time, because it
+waits only through the testbed's clock. Checkers give the verdict.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import importlib.metadata
 import os
 import queue
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from functools import cache, partial
@@ -63,6 +63,9 @@ class RunStoppedError(Exception):
 class WearingBoards(Protocol):
     def require_wear_budget(self) -> None:
         """Raises RigError once a board has spent its budget of flash erases."""
+
+    def can_afford(self, faults: Sequence[PlannedFault]) -> bool:
+        """Whether the budgets of power cuts allow these faults now."""
 
 
 class SessionTestbed(FaultTestbed, Protocol):
@@ -348,23 +351,20 @@ class BaseSession:
 
     def end_faults(self, injector: FaultInjector) -> None:
         self.progress("healing", 0, 1)
-        self._wait_for_last_faults(injector)
-        # A board is back once it has booted and joined, and the deadlines begin only then.
-        self.watch.look()
-        self._wait_while(lambda: self.watch.obstacle)
-        injector.end_repairs()
-        self._wait_while(lambda: self.watch.is_any_boot_awaited() or injector.list_joining_boards())
-        self._wait_while(lambda: not self.watch.is_calm)
-        self._wait_while(injector.is_heal_quiet)
+        self._wait_for_boards(injector)
         may_wait = self.rig.place.is_wired or self.runs_step_by_step or injector.patient_faults
         if may_wait or (injector.quiet_from_ns and injector.campaign_clock.paused_ns):
             self.manifest["waited_s"] = round(injector.campaign_clock.paused_ns / 1e9, 1)
+        self.run_further_round(injector)
         if not (injector.lasting or self.plan.network):  # it would undo those too
             self.outlast_mishaps(self._try_to_heal)
         self._close_roster()
         self.manifest["healed_ns"] = self.testbed.now_ns()
         self.record.end_faults()
         self.progress("healing", 1, 1)
+
+    def run_further_round(self, injector: FaultInjector) -> None:
+        """Called once the campaign's own faults are over, and their boards are back."""
 
     def keep_to_survivors(self) -> None:
         """Called if some boards are gone for good, so that later steps do not wait for them."""
@@ -466,6 +466,16 @@ class BaseSession:
         if self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns >= self.plan.duration_s * 1e9:
             self.watch.look()
         return (self.testbed.now_ns() - start_ns - self._campaign_clock.paused_ns) / 1e9
+
+    def _wait_for_boards(self, injector: FaultInjector) -> None:
+        """A board is back once its faults have ended and it has booted and joined. The deadlines begin only then."""
+        self._wait_for_last_faults(injector)
+        self.watch.look()
+        self._wait_while(lambda: self.watch.obstacle)
+        injector.end_repairs()
+        self._wait_while(lambda: self.watch.is_any_boot_awaited() or injector.list_joining_boards())
+        self._wait_while(lambda: not self.watch.is_calm)
+        self._wait_while(injector.is_heal_awaited)
 
     def _wait_for_last_faults(self, injector: FaultInjector) -> None:
         """Gives the faults time to end, and their boards time to boot. That time begins again after a stall."""

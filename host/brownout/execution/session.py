@@ -6,16 +6,16 @@ equal states, and the closing examination.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 from typing import Any, Protocol
 
 from brownout_node.core import schema
 
+from ..config.campaign.further_round import FurtherHeal
 from ..config.campaign.planner import Plan
-from ..config.campaign.quiet_heals import choose_quiet_heals
 from ..config.campaign.record_size import is_long_plan
 from ..config.campaign.workload import AFTERMATH_S, IDLE_POLL_FACTOR, WorkloadPlan
 from ..config.faults.planned import PlannedFault
@@ -28,6 +28,7 @@ from ..errors import RigError
 from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, find_shared_limits, list_unmet_needs
 from ..history.absences import BOOT_LIMITS_KEY
 from ..history.held_versions import find_height_fields
+from ..history.manifest_rules import RunPhase
 from ..history.reopening import iter_operations
 from ..history.types import (
     CLOSING,
@@ -47,14 +48,15 @@ from ..protocols.registry import (
     single_board_config,
 )
 from ..subject_table import SubjectPart
-from .base_session import POLL_INTERVAL_S, BaseSession, SessionTestbed
+from .base_session import POLL_INTERVAL_S, BaseSession, SessionTestbed, WearingBoards
 from .clients import Workload
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, describe_deletion_test, is_examination_due
 from .faults.injector import FaultInjector
 from .load.wire import WireFormat
 from .quiet.agreement import Agreement, ReportedAgreement
-from .quiet.heals import QuietHeals
+from .quiet.further_round import run_further_round
+from .quiet.heals import DEADLINE_MARGIN_S, HealWatch
 from .resumption import Resumption
 from .run_record import RunRecord, RunRecorder
 from .script.client_script import ClientScriptInjector
@@ -64,10 +66,11 @@ from .steps.injector import StepInjector
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
 POST_HEAL_LOAD_S = 2.5  # how long the load goes on after the last heal
-POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, for workloads that slow to a trickle after `full_s` seconds
+POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, after a further round, or if the load is only a trickle after `full_s`
 COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
 RECALL_BATCH_SIZE = 1000
 EXAMINING = "final reads"  # the phase that `progress` is told of
+FURTHER_ROUND = "further round"
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
 
@@ -123,6 +126,8 @@ class RunSession(BaseSession):
         self._models = ProtocolModels(self._cluster, Circumstances(), lambda _problem: None)
         self._has_converged = False  # by the boards' own digests
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
+        self._heal_watch: HealWatch | None = None
+        self._has_progressed = False  # in the last wait for that
         self.ok_count = 0  # operations that were answered with ok
         self._last_served_ns = -1  # when the latest operation began that has shown progress
         self._answering_boards: set[str] = set()
@@ -202,13 +207,18 @@ class RunSession(BaseSession):
         if self.watch.accepts_returns:
             self.workload.restrict_to_boards([name for name in names if name not in absent_boards] or names)
             return
-        lasting_faults = (replace(active.fault, boards=active.boards) for active, _confirm in self.injector.lasting)
-        survivors = self._survivors = find_survivors(self.plan, lasting_faults, absent_boards)
+        survivors = self._survivors = find_survivors(self.plan, self.injector.list_lasting_faults(), absent_boards)
         # A voter that has lost its journal is admitted again only by a quorum of the others.
         learners = self._roles.waiting_voters() if absent_boards else ()
         self.manifest[LOST_BOARDS_KEY] = self._lost_boards[:] = [name for name in names if name not in survivors]
         self.manifest[NO_QUORUM_KEY] = not has_quorum(self.plan, {*survivors} - {*learners})
         self.workload.restrict_to_boards(survivors or names)
+
+    def _list_survivors(self) -> Sequence[str]:
+        """The boards that are not gone for good so far."""
+        lasting_faults, absent_boards = self.injector.list_lasting_faults(), self.watch.absent_boards
+        has_all = not (lasting_faults or absent_boards)
+        return self.testbed.names if has_all else find_survivors(self.plan, lasting_faults, absent_boards)
 
     def run_final_reads(self, workload: Workload) -> None:
         """Makes the final reads. With eventual consistency it reads from every board, until they agree."""
@@ -313,13 +323,62 @@ class RunSession(BaseSession):
         injector.stage_listeners.append(note_heal)
         if self.plan.random_faults and self.has_slow_steps:
             injector.patient_faults = frozenset(self.plan.random_faults)
-        heals = choose_quiet_heals(self.plan.faults, len(self.plan.boards), workload.plan.quiet_heals, self.plan.seed)
-        if heals and not self.runs_step_by_step:
-            QuietHeals(heals, workload.loop, injector, self.watch_agreement(), self._find_agreement_limit_s())
+        quiet_heals = self.plan.quiet_heals
+        if (quiet_heals or self.plan.further_round) and not self.runs_step_by_step:
+            limit_s, missed_heals = self._find_agreement_limit_s(), self.manifest.setdefault("missed_heals", [])
+            self._heal_watch = HealWatch(
+                workload.loop, injector, self.watch_agreement(), limit_s, self._list_survivors, missed_heals
+            )
+            for heal in quiet_heals:
+                self._heal_watch.expect(heal, is_quiet=True)
         return injector
 
+    def run_further_round(self, injector: FaultInjector) -> None:
+        heal_watch, begun_ids = self._heal_watch, self.resumption.faults if self.resumption else ()
+        heals = [heal for heal in self.plan.further_round if heal.faults[0].id not in begun_ids]
+        if not heals or heal_watch is None or injector.stop.is_set() or self.record.phase >= RunPhase.HEALED:
+            return
+        if injector.errors:
+            return  # equipment that has failed is healed first, and left alone
+        # Where the boards show no state, no heal was quiet, and nothing would show when they have caught up.
+        if not heal_watch.agreement.can_watch() or heal_watch.missed_heals or len(self._list_survivors()) < 2:
+            return
+
+        # The schedule gets its whole aftermath first, so that the round changes none of its metrics.
+        if injector.lasting:
+            self._close_roster()
+        self.outlast_mishaps(self.wait_for_progress)
+        if not self._has_progressed:
+            return
+        self.manifest.setdefault("further_from_ns", self.testbed.now_ns())
+        self.record.write_manifest(self.manifest)
+        wait_for_boards = partial(self._wait_for_boards, injector)
+        run_further_round(self._iter_affordable(heals), injector, heal_watch, wait_for_boards)
+        self.progress(FURTHER_ROUND, len(heals), len(heals))
+
+    def _iter_affordable(self, heals: Sequence[FurtherHeal]) -> Iterator[FurtherHeal]:
+        """The campaign has not asked for these faults, so a budget of power cuts leaves one out, and refuses no run."""
+        for index, heal in enumerate(heals):
+            self.progress(FURTHER_ROUND, index, len(heals))
+            testbed = self.testbed
+            if self.rig.safety is None or not isinstance(testbed, WearingBoards) or testbed.can_afford(heal.faults):
+                yield heal
+
     def watch_agreement(self) -> Agreement:
+        return self._reported_agreement
+
+    @cached_property
+    def _reported_agreement(self) -> ReportedAgreement:
         return self.watch_reports()
+
+    def _wait_until_agreed(self, limit_s: float) -> None:
+        """Waits until the survivors have all that any of them holds now, in the states in which they promise that."""
+        agreement, deadline_ns = self._reported_agreement, self.testbed.now_ns() + (limit_s + DEADLINE_MARGIN_S) * 1e9
+        agreement.begin(self._survivors)
+        while any(map(agreement.is_promised, agreement.find_lag(self._survivors))):
+            if self.testbed.now_ns() >= deadline_ns:
+                return
+            self.testbed.clock.sleep(POLL_INTERVAL_S)
 
     def watch_reports(self) -> ReportedAgreement:
         board_ids = {board.name: board.board for board in self.plan.boards}
@@ -365,26 +424,38 @@ class RunSession(BaseSession):
         self.progress("waiting for progress", 0, 1)
         self.workload.note_last_heal()  # some faults are never recorded as healed
         is_until_served = self.workload.plan.until_served and self.workload.plan.operations
+        if is_until_served and not (self.workload.plan.is_brief or self.plan.steps):
+            self._wait_before_closing_requests()
         since_ns = self.testbed.now_ns()
         if is_until_served:
             self.workload.go_on_after_script()
         if filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
             height = cluster_state.decided_height
             cluster_state.wait_until(lambda: cluster_state.decided_height > height, timeout_s)
+            self._has_progressed = cluster_state.decided_height > height or not self.workload.plan.operations_per_s
         elif self.workload.plan.has_load and not is_until_served:
             initial_ok_count, deadline_ns = self.ok_count, self.testbed.now_ns() + int(timeout_s * 1e9)
             while self.ok_count == initial_ok_count and self.testbed.now_ns() < deadline_ns:
                 self.testbed.clock.sleep(POLL_INTERVAL_S)
+            self._has_progressed = self.ok_count > initial_ok_count
         if is_until_served:
             self._wait_until_served(since_ns, since_ns + int(timeout_s * 1e9))
         self._wait_for_first_answers(since_ns + int(timeout_s * 1e9))
+        has_had_aftermath = "further_from_ns" in self.manifest
         if filter_protocols(lambda row: row.slow, self.plan.protocols):
             self.testbed.clock.sleep(POST_HEAL_LOAD_S)
         elif not is_until_served:
-            self.testbed.clock.sleep(POST_HEAL_TRICKLE_S if self.plan.workload.get("full_s") else POST_HEAL_LOAD_S)
-        if self.workload.plan.around_faults_per_s:  # the last fault gets its whole aftermath too
+            is_short = has_had_aftermath or self.plan.workload.get("full_s")
+            self.testbed.clock.sleep(POST_HEAL_TRICKLE_S if is_short else POST_HEAL_LOAD_S)
+        if self.workload.plan.around_faults_per_s and not has_had_aftermath:  # the last fault gets all of it too
             self.testbed.clock.sleep(max(0.0, AFTERMATH_S - (self.testbed.now_ns() - since_ns) / 1e9))
         self.progress("waiting for progress", 1, 1)
+
+    def _wait_before_closing_requests(self) -> None:
+        """They would bring a board up to date that has missed one of the script's writes, and so hide that."""
+        if self.has_slow_steps:
+            self.testbed.clock.sleep(2 * POLL_INTERVAL_S)  # the events of the last write may be on their way
+        self._wait_until_agreed(self._find_agreement_limit_s())
 
     def _wait_for_first_answers(self, deadline_ns: int) -> None:
         """Aims a random load at each board of a user's protocol that has never answered, until it does.
@@ -446,13 +517,16 @@ class RunSession(BaseSession):
 
     def _wait_for_equal_custom_digests(self, timeout_s: float) -> None:
         """Waits for equal digests in protocols that promise to converge, and records the digests."""
-        testbed, deadline_ns = self.testbed, self.testbed.now_ns() + int(timeout_s * 1e9)
+        testbed, since_ns = self.testbed, self.testbed.now_ns()
         converging_protocols = filter_protocols(lambda row: row.same, self.plan.protocols)
         digests = self._read_survivors_digests()
-        while (
-            any(len({*digests.get(name, {}).values()}) > 1 for name in converging_protocols)
-            and testbed.now_ns() < deadline_ns
-        ):
+        while any(len({*digests.get(name, {}).values()}) > 1 for name in converging_protocols):
+            if testbed.now_ns() - since_ns >= int(timeout_s * 1e9):
+                # If the state has gone on changing, its latest updates have yet to get their time.
+                if self._reported_agreement.own_change_ns > since_ns:
+                    self._wait_until_agreed(timeout_s)
+                    digests = self._read_survivors_digests()
+                break
             testbed.clock.sleep(POLL_INTERVAL_S)
             digests = self._read_survivors_digests()
         if digests:

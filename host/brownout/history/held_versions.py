@@ -13,6 +13,8 @@ from ..protocols.registry import filter_protocols, vote_steps_by_event
 from ..protocols.votes import DECISION, HEIGHT_SUBJECT
 from .types import BoardEvent
 
+# The states in which a board can be behind. OWN is what a user's protocol says that it holds; DIGESTS is its hash.
+LOG, STORE, MIRROR, OWN, DIGESTS = "log", "store", "mirror", "own", "digests"
 HELD_KIND = "update_held"  # what `holds` of a user's protocol or program reports
 STORE_KINDS = ("written", "merged")
 MIRROR_WRITE_KINDS = ("incremented", "added", "assigned")

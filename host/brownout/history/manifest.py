@@ -109,6 +109,15 @@ class StepsRecord(StaleSteps):
     released_ns: int | None  # when the boards began to run freely; None if the run ended before that
 
 
+class MissedHeal(TypedDict):
+    """A heal after which the run gave up waiting. faults: none if it waited before its further round."""
+
+    faults: list[str]
+    state: str  # one of those in held_versions.py
+    boards: list[str]  # those that were behind
+    waited_s: float
+
+
 class MessageStorm(TypedDict):
     board: str
     from_ns: int
@@ -156,6 +165,8 @@ class Manifest:
 
     # The course of the run. A time is None if the run did not get that far.
     began_ns: int | None = None  # the campaign's time zero
+    further_from_ns: int | None = None  # when the further round began, and the metrics of the whole run end
+    missed_heals: Sequence[MissedHeal] = ()
     healed_ns: Annotated[int | None, HEALED] = None
     ended_ns: Annotated[int | None, CLOSED] = None
     paused_s: float = 0.0  # what was added to the plan for slow switches and boots

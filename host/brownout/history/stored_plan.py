@@ -47,6 +47,7 @@ class StoredPlan:
     workload: StoredWorkload = field(default_factory=StoredWorkload)
     checks: Entries = field(default_factory=dict)
     faults: Sequence[Entries] = ()
+    further_faults: Sequence[Entries] = ()  # those of the further round; the run may have done without them
     left_out: Sequence[str] = ()
     substituted: Sequence[str] = ()
     cut_off_kinds: Sequence[str] = ()

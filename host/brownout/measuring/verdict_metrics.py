@@ -16,7 +16,7 @@ from ..history.types import FaultStage, History
 from ..protocols.registry import vote_steps_by_event
 from ..protocols.votes import DECISION, HEIGHT_SUBJECT
 from .degradation.costs import measure_costs
-from .degradation.slow_cases import MAX_FAULTS_IN_ORDER, note_slow_cases
+from .degradation.slow_cases import has_many_faults, note_slow_cases
 from .degradation.trend import measure_trend
 from .metrics.failover import failover_metrics
 from .metrics.figures import RunFigures, measure_run
@@ -69,7 +69,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
         },
         "overall": figures.overall if piece.is_whole else {"spread_ms": everybody, **add_up_overall(figures)},
         "faults": fault_rows if piece.is_last else [],
-        **({"slow_cases": slow_cases} if len(fault_rows) > MAX_FAULTS_IN_ORDER and piece.is_last else {}),
+        **({"slow_cases": slow_cases} if has_many_faults(fault_rows) and piece.is_last else {}),
         **({"outages_without_fault": other_outages} if other_outages else {}),
         "recovery": recoveries if piece.is_last else [],
         "failover": failover_metrics(history, piece.add_up("failovers", failovers)),

@@ -115,7 +115,8 @@ def _vary_quiet_heals(campaign: Campaign, random: Random) -> Campaign:
     """Some bugs need requests during a recovery, and others are repaired by them."""
     if not campaign.workload.quiet_heals:
         return campaign
-    return replace(campaign, workload=replace(campaign.workload, quiet_heals=random.choice(QUIET_HEAL_SHARES)))
+    workload = replace(campaign.workload, quiet_heals=random.choice(QUIET_HEAL_SHARES), further_round=False)
+    return replace(campaign, workload=workload)
 
 
 def _shorten_to_burst(run: SwarmRun) -> SwarmRun:

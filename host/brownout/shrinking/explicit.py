@@ -108,7 +108,12 @@ def name_boards_for_rig(campaign: Campaign, rig: Rig) -> Campaign:
 def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread_clients: bool) -> Campaign:
     started_ns = int(run.history.manifest["began_ns"])
     faults = _to_explicit_faults(run_plan.faults, run.history)
-    duration_s = max([run_plan.duration_s + Manifest.of(run.history).waited_s, *(fault.end_s for fault in faults)])
+    manifest = Manifest.of(run.history)
+    duration_s = max([run_plan.duration_s + manifest.waited_s, *(fault.end_s for fault in faults)])
+    if manifest.further_from_ns is not None:
+        faults += _list_further_faults(run.history)
+        last_ns = manifest.healed_ns or max(record.at_ns for record in run.history.faults)
+        duration_s = max([duration_s, (last_ns - started_ns) / 1e9, *(fault.end_s for fault in faults)])
     until_s = math.inf if include_after_heal else duration_s
     model = run_plan.workload.get("model")
     witnessed = [operation for operation in all_operations(run.history) if operation.purpose != CLOSING]
@@ -152,7 +157,7 @@ def make_planned_campaign(run: FailedRun, run_plan: Plan, *, keeps_names: bool =
     explicit = _list_steps(run, run_plan, include_after_heal=False, spread_clients=False)
     faults = [
         replace(part, at_s=planned.at_s)
-        for planned, spec in zip(run_plan.faults, explicit.faults, strict=True)
+        for planned, spec in zip(run_plan.faults, explicit.faults, strict=False)  # a further round follows by itself
         for part in (_to_one_way_faults(planned, spec) if spec.shape else [spec])
     ]
     campaign = replace(
@@ -240,6 +245,17 @@ def _to_explicit_faults(faults: Sequence[PlannedFault], history: History) -> tup
         if Manifest.of(history).waited_s and fault.when is None and fault.id in applied:
             delay_s = max(0.0, (applied[fault.id].at_ns - history.manifest["began_ns"]) / 1e9 - fault.at_s)
         specs.append(to_explicit_fault(replace(fault, at_s=round(fault.at_s + delay_s, 3)), applied.get(fault.id)))
+    return tuple(specs)
+
+
+def _list_further_faults(history: History) -> tuple[FaultSpec, ...]:
+    """Those that the run has begun, at their real times."""
+    specs, records_by_fault = [], history.fault_records()
+    for fault in map(PlannedFault.from_json, history.plan["further_faults"]):
+        if records := records_by_fault.get(fault.id):
+            at_s = round((records[0].at_ns - history.manifest["began_ns"]) / 1e9, 3)
+            applied = next((record for record in records if record.stage is FaultStage.APPLIED), None)
+            specs.append(to_explicit_fault(replace(fault, at_s=at_s), applied))
     return tuple(specs)
 
 

@@ -71,6 +71,7 @@ def test_sound_run_is_valid(name: str) -> None:
     assert run.verdict == "valid", [check.detail for check in run.found if check.verdict != "valid"]
 
 
+@pytest.mark.schedule_only
 def test_total_wipe_is_stated_as_a_loss() -> None:
     run = run_on_sim(
         parse_campaign_text(campaign_text("gossip", 8, "[[fault]]; kind = 'wipe'; at_s = 4; select = 'all'"))

@@ -104,6 +104,7 @@ def check_without_progress(history: History, needs: str, bound_s: float) -> Chec
 @pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("seed", quick_or_long([*range(20), 436], range(2000)))
 @pytest.mark.rest
+@pytest.mark.schedule_only
 def test_generated_partition_is_judged_as_brute_force_does(seed: int) -> None:
     random = Random(seed)
     boards = [f"b{number}" for number in range(1, random.choice((3, 4, 5, 5, 5, 6, 7)) + 1)]

@@ -121,6 +121,7 @@ def test_planted_bug_is_invalid_despite_mishap(bug, tmp_path):
     assert [line for line in lines if not line.startswith("invalid")] == []
 
 
+@pytest.mark.schedule_only
 def test_stall_between_faults_is_named_and_keeps_run_valid():
     document = judge_mishaps(write_campaign(("cut", ["b1"], 1, 1), duration_s=8), Mishap(HOST_STALL, 4.2, 3))
     assert document["verdict"] == "valid"
@@ -137,6 +138,7 @@ def test_stall_between_faults_is_named_and_keeps_run_valid():
     [("", "cut", "unknown"), (LENIENT, "cut", "valid"), (LENIENT, "isolate", "unknown")],
     ids=["strict", "lenient", "only one of its kind"],
 )
+@pytest.mark.schedule_only
 def test_touched_fault_needs_allowance_and_another_of_its_kind(checks, second_kind, verdict):
     text = write_campaign(("cut", ["b1"], 1, 3), (second_kind, ["b2"], 6, 2), duration_s=10, checks=checks)
     document = judge_mishaps(text, Mishap(BROKER_RESTART, 2, 1))
@@ -179,6 +181,7 @@ def test_loss_of_quorum_is_never_valid():
 
 
 @pytest.mark.rest
+@pytest.mark.schedule_only
 def test_faults_of_lost_board_go_to_others():
     faults = [("cut", ["b5"], 6, 1), ("isolate", ["b5"], 9, 2), ("split", [["b1", "b2", "b3", "b4"], ["b5"]], 13, 2)]
     history = simulate_mishaps(

@@ -88,11 +88,11 @@ def test_deletions_say_whether_they_were_tested(addition):
 
 
 @pytest.mark.rest
-def test_deletions_are_unknown_after_a_loss_that_nobody_planned():
+def test_deletions_are_not_tested_after_a_loss_that_nobody_planned():
     history = simulate_small_store(LOSS).history
     examination = history.manifest["examination"] | {"deletions": ""}
     document = check_history(replace(history, manifest={**history.manifest, "examination": examination}))
-    assert [check["verdict"] for check in document["checks"] if check["name"] == "deletions"] == ["unknown"]
+    assert [check["tested"] for check in document["checks"] if check["name"] == "deletions"] == [False]
 
 
 @pytest.mark.long

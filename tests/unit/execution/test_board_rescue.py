@@ -55,9 +55,9 @@ def test_wedged_board_comes_back_and_still_counts_as_lost(lost_count, verdict):
 
 def test_dead_board_gets_only_a_few_cycles():
     document, (absence,) = run_night(Mishap(BOARD_DIES, 2), duration_s=130)
-    assert (document["verdict"], len(absence["power_cycles_ns"])) == ("unknown", MAX_POWER_CYCLES)
-    (open_check,) = (check for check in document["checks"] if check["verdict"] != "valid")
-    assert open_check["name"] == "deletions" and "keep deleted keys for the lost b1" in open_check["detail"]
+    assert (document["verdict"], len(absence["power_cycles_ns"])) == ("valid", MAX_POWER_CYCLES)
+    (deletions,) = (check for check in document["checks"] if check["name"] == "deletions")
+    assert not deletions["tested"] and "keep deleted keys for the lost b1" in deletions["detail"]
 
 
 def test_run_waits_for_all_its_boards():

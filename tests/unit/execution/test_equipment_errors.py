@@ -149,6 +149,7 @@ def run_failing(run_plan, testbed, on_failure=lambda _failure: None):
 @pytest.mark.repeats(keep=9)
 @pytest.mark.rest
 @pytest.mark.parametrize(("operation", "for_s", "when"), CASES)
+@pytest.mark.schedule_only
 def test_any_error_is_named_and_the_run_gets_its_verdict(tmp_path, operation, for_s, when):
     run_plan = plan_with(KIND_BY_OPERATION[operation], operation[1] == "request_hand_over")
     if operation[1] == "announce_start":  # only the boards of a protocol with `on_start` are told
@@ -219,6 +220,7 @@ def plan_cuts(*selections):
     return make_plan(text + '[checks]\nunjudged_faults_percent = 50\nlost_boards_at_most = "minority"\n')
 
 
+@pytest.mark.schedule_only
 def test_command_that_fails_once_is_repeated():
     run_plan = plan_cuts(["b1"])
     testbed = SimTestbed(run_plan, SIM_RIG)

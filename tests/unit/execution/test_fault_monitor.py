@@ -192,6 +192,7 @@ def test_undisturbed_fault_stays_proven(case: EarlyEndCase) -> None:
 
 
 @pytest.mark.parametrize("extra_toml", ["kind = 'isolate'", "kind = 'loss'\npercent = 50", "kind = 'hold'"])
+@pytest.mark.schedule_only
 def test_externally_removed_link_rules_are_detected(extra_toml: str) -> None:
     extra_toml += "" if "hold" in extra_toml else "\nselect = ['b2']"
     faults, verdict = simulate_faults(
@@ -232,6 +233,7 @@ class DeadResetPinTestbed(SimTestbed):
         )
 
 
+@pytest.mark.schedule_only
 def test_assumed_boot_does_not_prove_a_reset() -> None:
     faults, _verdict = simulate_faults("[[fault]]\nkind = 'reset'\nat_s = 1.0\n", testbed_class=DeadResetPinTestbed)
     assert [record.stage for record in faults[2:]] == [FaultStage.UNPROVEN, FaultStage.HEALED]

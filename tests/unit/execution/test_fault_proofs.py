@@ -55,6 +55,7 @@ def test_bridge_lasts_as_planned_and_has_membership_figures():
     }
 
 
+@pytest.mark.schedule_only
 def test_bridge_is_proven_while_a_broker_at_its_end_is_down():
     bridge = 'kind = "bridge"; between = ["north", "south"]'
     faults = (
@@ -82,6 +83,7 @@ IDLE = "[workload]\nrumours_per_s = 10\nfull_s = 2\nquiet_s = 12"
     ],
     ids=["drift of all", "skew of an idle board", "jump inside a drift", "restart inside a drift"],
 )
+@pytest.mark.schedule_only
 def test_clock_fault_that_happened_is_proven(header, faults):
     run = run_on_sim(make_campaign(header, *faults, duration_s=16 if IDLE in header else 5))
     assert (run.verdict, find_check(run, "faults")["metrics"]["proven"]) == ("valid", len(faults))
@@ -130,6 +132,7 @@ NO_LOAD = "[workload]\nfull_s = 0.2\nquiet_s = 30"
     ],
     ids=["trap and cut", "halt of an idle board", "armed cut and cut", "reset", "flap", "no message", "no moment"],
 )
+@pytest.mark.schedule_only
 def test_fault_that_found_nothing_to_act_on_says_so(header, faults):
     run = run_on_sim(make_campaign(header, *faults, duration_s=4))
     check = find_check(run, "faults")
@@ -185,6 +188,7 @@ def test_worn_sectors_lie_in_a_small_journal():
         assert len(sectors) == 6 and max(sectors) < 8
 
 
+@pytest.mark.schedule_only
 def test_trap_of_a_board_that_only_falls_asleep_is_proven_by_its_outlet(monkeypatch):
     """An ESP32 cannot cut its own power, and its serial port stays."""
     halt = SimBoard.trapped

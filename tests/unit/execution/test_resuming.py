@@ -183,6 +183,7 @@ def test_folders_need_not_be_synced(tmp_path, resume):
 @pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(40))
+@pytest.mark.schedule_only
 def test_sound_firmware_is_valid_after_a_break(tmp_path, seed):
     folder = break_night(tmp_path, seed)
     in_pieces = judge_in_pieces(folder, should_cut=lambda _window, _share: True)

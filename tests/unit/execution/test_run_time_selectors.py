@@ -23,6 +23,7 @@ operations_per_s = 6
 
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.schedule_only
 def test_leader_is_the_last_proposer_and_follower_another_voter(seed):
     history = run_on_sim(parse_campaign_text(CAMPAIGN.format(voters=2)), seed).history
     chosen = {record.kind: record for record in history.faults if record.stage is FaultStage.PLANNED}

@@ -12,7 +12,7 @@ from brownout.labs.simulated.runs import Simulated
 from sim_runner import parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 
-pytestmark = pytest.mark.rest
+pytestmark = [pytest.mark.rest, pytest.mark.schedule_only]
 
 SIM_RIG = load_rig("sim")
 CAMPAIGN_HEADER = (

@@ -17,7 +17,7 @@ from sim_runner import parse_campaign_text
 from thoroughness import IS_LONG_RUN
 from true_faults import SAMPLE_NS, WatchedTestbed, watch_run
 
-pytestmark = pytest.mark.rest
+pytestmark = [pytest.mark.rest, pytest.mark.schedule_only]
 
 BOARDS = ["b1", "b2", "b3", "b4"]
 FIRST_SEED = int(os.environ.get("BROWNOUT_FIRST_SEED", "1"))

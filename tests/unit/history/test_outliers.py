@@ -186,6 +186,7 @@ def test_impossible_clock_still_allows_verdict_and_report(
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.schedule_only
 def test_boots_heard_only_over_mqtt_before_wipes_are_valid(seed: int) -> None:
     """On a bench, a board may restart while its port is lent to the prompt that wipes it."""
     wipes = "".join(f'[[fault]]\nkind = "wipe"\nselect = ["b2"]\nat_s = {at_s}\n' for at_s in (1, 4, 7))

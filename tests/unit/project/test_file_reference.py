@@ -109,6 +109,8 @@ def test_stated_defaults_and_requirements_are_true(table, text):
             del values[name]
             with pytest.raises(UsageError):
                 parse(table.file, changed)
+        elif name == "quiet_heals":
+            continue  # a campaign that names it runs as written, without the further round
         elif key.default not in (REQUIRED, *EMPTY_VALUES) and name not in values:
             values[name] = json.loads(json.dumps(key.default))
             try:

@@ -188,11 +188,13 @@ def test_run_converts_to_explicit_campaign(tmp_path: Path, run_folder: Callable[
     run_plan = parse_plan(plan_json)
     assert run_plan.to_document() == plan_json
     campaign = make_explicit_campaign(FailedRun(plan_json, NetworkNoise(), history, ("voting",)), run_plan)
-    assert campaign_size(campaign)["faults"] == len(run_plan.faults)
+    assert campaign_size(campaign)["faults"] == len(history.fault_records()) > len(run_plan.faults)
     assert campaign_size(campaign)["operations"] > 50
     reloaded = parse_campaign_text(format_campaign(campaign))
     assert run_on_sim(reloaded).verdict in ("valid", "unknown")
-    assert [fault.when for fault in reloaded.faults] == [fault.when for fault in run_plan.faults]
+    assert [fault.when for fault in reloaded.faults] == [
+        fault.when for fault in (*run_plan.faults, *run_plan.further_faults)
+    ]
 
 
 @pytest.mark.rest

@@ -98,7 +98,10 @@ def make_campaign(case: Case, is_early: int, fault_count: int = FAULTS_PER_RUN) 
         "sim": dict(case.sim),
         "fault": faults,
     }
-    return replace(parse_campaign(TomlTable(document, "bench")), workload=replace(soak.workload, quiet_heals=1.0))
+    return replace(
+        parse_campaign(TomlTable(document, "bench")),
+        workload=replace(soak.workload, quiet_heals=1.0, further_round=False),
+    )
 
 
 def iter_catch_ups(history: History) -> Iterator[CatchUp]:

@@ -56,10 +56,12 @@ def write_repeated_run(run: Path, folder: Path, min_events: int) -> Path:
     _write_repeated_jsonl(run / FAULTS, folder / FAULTS, repetition_count, span_ns, strides)
     shutil.copy(run / VERDICT, folder / VERDICT)
     (folder / GAPS).touch()
-    faults = [
-        _shift_fault(fault, repetition, span_ns) for repetition in range(repetition_count) for fault in plan["faults"]
-    ]
-    (folder / PLAN).write_text(json.dumps({**plan, "faults": faults}), encoding="utf-8")
+    faults = {
+        key: [_shift_fault(fault, index, span_ns) for index in range(repetition_count) for fault in plan.get(key, ())]
+        for key in ("faults", "further_faults")
+    }
+    (folder / PLAN).write_text(json.dumps(plan | faults), encoding="utf-8")
+    manifest.pop("further_from_ns", None)  # the metrics cover all repetitions
     shifted_times = {name: manifest[name] + (repetition_count - 1) * span_ns for name in ("healed_ns", "ended_ns")}
     operation_count_entry = {"operations": repetition_count * len({line["index"] for line in lines})}
     base_manifest = {name: value for name, value in manifest.items() if name != integrity.CHECKSUMS_KEY}

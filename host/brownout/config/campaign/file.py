@@ -143,8 +143,7 @@ class CheckLimits:
         "an [infrastructure failure](rules.md#infrastructure-failures). Above 0, it also allows the loss of events "
         "in such a failure", 0.0)
     lost_boards_at_most: int | str = declare(ValueType("integer or `minority`", _read_lost_board_limit),
-        "how many boards may be lost for good, without a fault, in a `valid` run. The check "
-        "[`deletions`](rules.md#what-clients-see) allows none", 0)
+        "how many boards may be lost for good, without a fault, in a `valid` run", 0)
     ranges: Mapping[str, tuple[int, int]] = declare(TABLE.read_by(_parse_register_ranges),
         "the expected values in the voted store, as `key = [least, most]`. The report lists the first 100 other "
         "values as anomalies; they do not change the verdict", dict)

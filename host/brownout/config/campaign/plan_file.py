@@ -17,10 +17,10 @@ from .waits import Wait
 
 def parse_plan(document: dict[str, Any]) -> Plan:
     subject = CampaignPart.of(find_subject(document))
-    document = {key: value for key, value in document.items() if key not in FOLDER_BY_TABLE}
+    document = {key: value for key, value in document.items() if key not in (*FOLDER_BY_TABLE, "further_faults")}
     parsed_fields: dict[str, Any] = {
         "boards": tuple(PlannedBoard(**entry) for entry in document["boards"]),
-        "faults": tuple(PlannedFault(**{**entry, "boards": tuple(entry["boards"])}) for entry in document["faults"]),
+        "faults": tuple(map(PlannedFault.from_json, document["faults"])),
         "protocols": tuple(document["protocols"]),
         "sites": Sites.from_json(document["sites"]) if document.get("sites") else None,
         **subject.plan_fields(),

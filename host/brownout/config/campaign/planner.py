@@ -44,13 +44,16 @@ from ..rig.sites import Sites, validate_site_boards
 from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fit_campaign_to_rig
+from .further_round import MAX_LENGTH_S, FurtherHeal, plan_further_round
 from .led_steps import STEPS_OPTION, Leading, Step, list_fault_kinds
 from .network import Network, abbreviate_boards
 from .old_board import spare_old_board
 from .plan_part import PlanPart
+from .quiet_heals import Heal, choose_quiet_heals
 from .topology_support import connect_boards, map_own_board_names
 from .under_test import UnderTest
 from .waits import Wait, list_barrier_rules
+from .workload import WorkloadPlan
 
 PROPOSER = "proposer"
 # copied to the plan
@@ -117,6 +120,25 @@ class Plan:
     is_driven: bool = False  # Python code gives its steps while it runs
 
     @property
+    def quiet_heals(self) -> list[Heal]:
+        return choose_quiet_heals(self.faults, len(self.boards), self.workload.get("quiet_heals", 0.0), self.seed)
+
+    @property
+    def further_round(self) -> tuple[FurtherHeal, ...]:
+        """It follows from `faults`, and is not among them. A single board has nobody to fall behind."""
+        if not self.workload.get("further_round") or self.waits or self.steps or len(self.boards) == 1:
+            return ()
+        # Where answers may take longer than usual, as on slow boards, so may the last write.
+        slowness = max(1.0, self.workload["operation_timeout_s"] / WorkloadPlan.operation_timeout_s)
+        return plan_further_round(
+            self.faults, self.quiet_heals, len(self.boards), self.duration_s, MAX_LENGTH_S * slowness
+        )
+
+    @property
+    def further_faults(self) -> list[PlannedFault]:
+        return [fault for heal in self.further_round for fault in heal.faults]
+
+    @property
     def barrier_rules(self) -> list[LinkRule]:
         """The link rules that the testbed sets before it starts the boards, and the script lifts when it begins."""
         return list_barrier_rules(self.waits, [board.name for board in self.boards])
@@ -157,6 +179,8 @@ class Plan:
         document = {name: _to_sorted_json(value) for name, value in vars(self).items() if name not in optional_fields}
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
+        if further_faults := self.further_faults:
+            document["further_faults"] = [fault.to_json() for fault in further_faults]
         document |= {name: asdict(table) for name in FOLDER_BY_TABLE if (table := vars(self).get(name)) is not None}
         document |= self.subject_tables
         if self.network is not None:

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from random import Random
 
-from ..faults.kinds import FOR_GOOD, POWERS_OFF, SLOWED, kind_named
+from ..faults.kinds import FOR_GOOD, ISOLATES_BOARDS, POWERS_OFF, SLOWED, kind_named
 from ..faults.planned import PlannedFault
 
 # Faults that follow each other more closely are meant to hit boards that have not recovered.
@@ -21,7 +21,7 @@ def choose_quiet_heals(faults: Sequence[PlannedFault], board_count: int, share: 
         return []
     possible = _list_candidates(faults)
     # Nobody falls behind while all boards are off. Such a heal keeps its probes, unless the run has no other.
-    candidates = [heal for heal in possible if not _stops_all_at_once(heal[0], board_count)] or possible[-1:]
+    candidates = [heal for heal in possible if not stops_all_at_once(heal[0], board_count)] or possible[-1:]
     # The draw goes by the fault's time, so that `shrink` can remove other faults without changing it.
     chosen = [heal for heal in candidates if Random(f"{seed} quiet heal {heal[0].at_s}").random() < share]
     covered_kinds = {fault.kind for heal in chosen for fault in heal}
@@ -34,10 +34,15 @@ def choose_quiet_heals(faults: Sequence[PlannedFault], board_count: int, share: 
 
 
 def prevents_agreement(fault: PlannedFault) -> bool:
-    """Whether the boards may be unable to agree while this fault is in place. Nobody waits for a dead board."""
+    """Whether the boards may be unable to agree until this fault ends. After one that lasts, the survivors have to."""
     kind = kind_named(fault.kind)
-    is_dead_for_good = FOR_GOOD in fault.parameters and bool(kind.power_effect)
-    return not (kind.link_effect == SLOWED or kind.clock_effect or is_dead_for_good)
+    lets_messages_pass = kind.link_effect == SLOWED and fault.parameters.get("percent") != 100
+    return not (lets_messages_pass or kind.clock_effect or FOR_GOOD in fault.parameters)
+
+
+def takes_boards_for_good(fault: PlannedFault) -> bool:
+    kind = kind_named(fault.kind)
+    return FOR_GOOD in fault.parameters and bool(kind.power_effect or kind.separation == ISOLATES_BOARDS)
 
 
 def _list_candidates(faults: Sequence[PlannedFault]) -> list[Heal]:
@@ -61,7 +66,7 @@ def _list_candidates(faults: Sequence[PlannedFault]) -> list[Heal]:
     return candidates
 
 
-def _stops_all_at_once(fault: PlannedFault, board_count: int) -> bool:
+def stops_all_at_once(fault: PlannedFault, board_count: int) -> bool:
     is_cut = kind_named(fault.kind).power_effect == POWERS_OFF
     return is_cut and len(fault.boards) == board_count and not fault.parameters.get("stagger_s")
 

@@ -102,6 +102,7 @@ def _list_defaults(campaign: Campaign) -> dict[str, Any]:
     if campaign.workload.around_faults_per_s:
         del defaults["onset_per_s"]
     defaults["quiet_heals"] = None if campaign.workload.has_random_load else 0.0
+    defaults["further_round"] = False  # a random load names its `quiet_heals`
     if "work" in campaign.protocols:
         del defaults["operation_timeout_s"], defaults["progress_within_s"]
     return defaults

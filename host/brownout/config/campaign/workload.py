@@ -143,6 +143,10 @@ class WorkloadPlan:
     quiet_heals: float = declare(SHARE,
         "the share of the faults that end with a [quiet heal](../concepts/convergence.md#quiet-heals). The default "
         "is 0 in a file that `shrink` or a run has written", 0.0)
+    further_round: bool = declare(BOOLEAN,
+        "whether a [further round](../concepts/convergence.md#the-further-round) heals each kind of fault in the way "
+        "that the schedule has lacked. The default is `false` with `quiet_heals`, and in a file that `shrink` or a run "
+        "has written", False)
     operation_timeout_s: float = declare(seconds_in(0.1, MAX_TIMEOUT_S),
         "how long a client waits for an answer, including retries. The final reads use `progress_within_s` instead. "
         "With the protocol `work`, the default is eight times its usual time to confirm", 5.0, stretch=TIME)
@@ -206,7 +210,7 @@ class WorkloadPlan:
     def to_json(self) -> dict[str, Any]:
         """A campaign without the newest keys keeps the plan that earlier releases gave it."""
         document = asdict(self)
-        for name in ("around_faults_per_s", "onset_per_s", "quiet_heals", "loads"):
+        for name in ("around_faults_per_s", "onset_per_s", "quiet_heals", "further_round", "loads"):
             if not document[name]:
                 del document[name]
         for entry in document["operations"]:
@@ -238,7 +242,7 @@ WORKLOAD_KEYS = TableKeys(CAMPAIGN_FILE, "[workload]",
     "The requests that clients on your computer send to the boards. If the campaign scripts them with `[[operation]]`"
     " tables, this table may have only `operation_timeout_s`, `model`, `consistency`, `availability`,"
     " `keys` (for generated values), `is_brief` and `until_served`; with `[[load]]`, also the keys of the random load.",
-    keys_of(WorkloadPlan)).with_defaults(quiet_heals=USUAL_QUIET_HEALS)  # fmt: skip
+    keys_of(WorkloadPlan)).with_defaults(quiet_heals=USUAL_QUIET_HEALS, further_round=True)  # fmt: skip
 
 
 def read_workload(
@@ -272,8 +276,12 @@ def read_workload(
     values |= {"mix": mix or usual_mix, **dict.fromkeys(types, 0.0)}
     workload = WorkloadPlan(**values, operations=operations, loads=loads)
     keeps_trace = is_saved or any(name in document for name in TABLES_OF_SHRUNK_CAMPAIGNS)
-    if not workload.has_random_load or (keeps_trace and "quiet_heals" not in table):
-        return replace(workload, quiet_heals=0.0)
+    if not workload.has_random_load:
+        return replace(workload, quiet_heals=0.0, further_round=False)
+    if keeps_trace and "quiet_heals" not in table:
+        workload = replace(workload, quiet_heals=0.0)
+    if (keeps_trace or "quiet_heals" in table) and "further_round" not in table:
+        workload = replace(workload, further_round=False)
     return workload
 
 

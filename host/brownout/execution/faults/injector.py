@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from ...config.campaign.quiet_heals import takes_boards_for_good
 from ...config.campaign.slow_boots import restarts_boards
 from ...config.faults import kinds
 from ...config.faults.planned import PlannedFault, link_rules
@@ -48,7 +50,7 @@ class FaultInjector(SharedFaultState):
         self.faults = list(faults)
         # It is told of each fault up to NOTICE_S ahead, with the seconds until the fault is due.
         self.on_fault_coming: Callable[[PlannedFault, float], None] | None = None
-        self.is_heal_quiet: Callable[[], bool] = lambda: False  # while it is true, no fault begins
+        self.is_heal_awaited: Callable[[], bool] = lambda: False  # while it is true, no fault begins
         self.quiet_from_ns: dict[str, int] = {}  # fault -> when the clients fell silent for its heal
         self.errors: list[Exception] = []  # those that have ended faults, for a caller that needs each of its faults
         self._repairs: list[Task] = []  # each tries to undo what a failed fault has left
@@ -56,7 +58,7 @@ class FaultInjector(SharedFaultState):
         self._tasks: list[Task] = []
         self._unscheduled = deque(sorted(self.faults, key=lambda fault: fault.at_s))
         self.campaign_clock = CampaignClock(testbed.now_ns, start_ns)
-        self._unfinished: dict[str, PlannedFault] = {}  # the faults that have begun, and not ended
+        self._unfinished: dict[str, ActiveFault] = {}  # the faults that have begun, and not ended
         self._restarted_ns: dict[str, int] = {}  # board -> when the last fault that restarted it ended
         self._networked_boards: set[str] = set()
 
@@ -120,7 +122,7 @@ class FaultInjector(SharedFaultState):
         """Waits for the fault's start time, or until the run is aborted.
 
         Real switches and boots may take longer than the plan allows. The campaign's clock then stands still, as it does
-        while a gateway or the broker is away, and until a quiet heal is over.
+        while a gateway or the broker is away, and until the boards have agreed after a quiet heal.
         """
         clock = self.campaign_clock
         is_patient = self.testbed.rig.place.is_wired or fault.id in self.patient_faults
@@ -134,7 +136,7 @@ class FaultInjector(SharedFaultState):
             remaining_s = fault.at_s - clock.elapsed_s()
             if remaining_s <= ROUNDING_S:
                 is_behind = bool(self.watch.obstacle) or (is_patient and self._is_hardware_behind(fault))
-                is_behind |= self.is_heal_quiet()
+                is_behind |= self.is_heal_awaited()
                 clock.set_paused(paused=is_behind)
                 if not is_behind:
                     return
@@ -142,15 +144,22 @@ class FaultInjector(SharedFaultState):
 
     def _is_hardware_behind(self, fault: PlannedFault) -> bool:
         """Whether a fault that was to end before this one is still going, or a board is still joining its network."""
-        if unfinished := list(self._unfinished.values()):  # one that is meant to last may keep boards from joining
+        if unfinished := self.list_faults_in_place():  # one that is meant to last may keep boards from joining
             return any(other.at_s < fault.at_s and other.end_s <= fault.at_s for other in unfinished)
         return bool(self.list_joining_boards())
 
     def list_faults_in_place(self) -> list[PlannedFault]:
-        return list(self._unfinished.values())
+        return [active.fault for active in list(self._unfinished.values())]
+
+    def list_lasting_faults(self) -> list[PlannedFault]:
+        """Those that have begun and are never healed, with the boards that they have hit."""
+        unfinished = (active for active in list(self._unfinished.values()) if active.is_lasting)
+        by_id = {active.fault.id: active for active in (*unfinished, *(active for active, _confirm in self.lasting))}
+        return [replace(active.fault, boards=active.boards) for active in by_id.values()]
 
     def list_cut_off_boards(self) -> frozenset[str]:
-        return frozenset(self.watch.absent_boards).union(*(active.boards for active, _confirm in self.lasting))
+        takers = filter(takes_boards_for_good, self.list_lasting_faults())
+        return frozenset(self.watch.absent_boards).union(*(fault.boards for fault in takers))
 
     def list_joining_boards(self) -> list[str]:
         """The boards that a fault has restarted, and that still have time to reach their broker."""
@@ -172,7 +181,7 @@ class FaultInjector(SharedFaultState):
         if not self._can_start_fault(fault):
             return
         active = ActiveFault(self, fault)
-        self._unfinished[fault.id] = fault
+        self._unfinished[fault.id] = active
         try:
             execute_fault(active)
         except Exception as error:  # a user's driver may raise anything

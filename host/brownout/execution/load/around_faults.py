@@ -25,7 +25,7 @@ from ...config.faults.planned import PlannedFault
 from ...history.types import FaultRecord, FaultStage
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from .background import can_read_store
-from .fault_edges import FaultEdges, find_avoided_boards
+from .fault_edges import FaultEdges, describe_as_applied, find_avoided_boards
 from .onset_pace import MAX_ASKING_S, Edge, OnsetPace
 from .requests import PendingOperation, RequestLoop
 from .slots import ClientSlot
@@ -101,7 +101,7 @@ class AroundFaultClients(RequestSource):
         self._loop.task.call_soon(partial(self._edges.expect_fault, fault, due_s))
 
     def _tell_clients(self, fault: PlannedFault, record: FaultRecord) -> None:
-        avoided_boards = find_avoided_boards(fault, record)
+        avoided_boards = find_avoided_boards(describe_as_applied(fault, record))
         for client in self._clients:
             if record.stage is FaultStage.PLANNED:
                 client.watch(fault.id, avoided_boards)

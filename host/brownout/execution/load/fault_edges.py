@@ -12,7 +12,7 @@ boards, and is corrected when its record comes. Must not send anything.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from ...config.campaign.workload import ONSET_LEAD_S
 from ...config.faults.kinds import OFF_WHEN_TRIGGERED, kind_named
@@ -67,7 +67,8 @@ class FaultEdges:
 
     def follow_record(self, fault: PlannedFault, record: FaultRecord) -> None:
         if record.stage is FaultStage.PLANNED:
-            self._faults[fault.id] = FollowedFault(self._to_task_s(record.at_ns), find_avoided_boards(fault, record))
+            avoided_boards = find_avoided_boards(describe_as_applied(fault, record))
+            self._faults[fault.id] = FollowedFault(self._to_task_s(record.at_ns), avoided_boards)
         if (followed := self._faults.get(fault.id)) is None:
             return
         followed.records.append(record)
@@ -154,7 +155,12 @@ class FaultEdges:
         self._on_edge(name, Edge(self._loop.task.now_s(), acts_s, avoided_boards))
 
 
-def find_avoided_boards(fault: PlannedFault, record: FaultRecord) -> set[str]:
+def describe_as_applied(fault: PlannedFault, record: FaultRecord) -> PlannedFault:
+    """The fault with the boards that it has hit, which a selector or the absence of others may have decided."""
+    return replace(fault, boards=record.boards, parameters=record.evidence.get("parameters", fault.parameters))
+
+
+def find_avoided_boards(fault: PlannedFault) -> set[str]:
     """The boards that the fault may keep from answering."""
-    groups = record.evidence.get("parameters", fault.parameters).get("groups")
-    return set(record.boards) - set(max(groups, key=len) if groups else ())
+    groups = fault.parameters.get("groups")
+    return set(fault.boards) - set(max(groups, key=len) if groups else ())

@@ -1,1 +1,1 @@
-"""Quiet heals: the clients fall silent when a fault ends, until the boards agree."""
+"""The heals that a run waits for: quiet ones, in which the clients fall silent, and those of the further round."""

@@ -6,18 +6,20 @@ The figures are computed afterwards, and set aside a catch-up that this has not 
 from __future__ import annotations
 
 import threading
-from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import Any, Protocol
 
 from brownout_node.core import schema
 
 from ...history import held_versions
+from ...history.held_versions import DIGESTS, LOG, MIRROR, OWN, STORE
 from ...history.types import BoardEvent
 from ..cluster_state import ClusterState
 
-LOG, STORE, MIRROR, OWN = "log", "store", "mirror", "own"
-Versions = dict[tuple[str, Any], Any]  # (state, key) -> version
+Versions = dict[Any, Any]  # key -> version
+Lag = dict[str, list[str]]  # state -> the boards that are behind in it
+LABELS = {LOG: "next log height", STORE: "stamp of {!r}", MIRROR: "mirrored line {!r}", OWN: "holds {!r}"}
 
 
 class Agreement(Protocol):
@@ -28,14 +30,52 @@ class Agreement(Protocol):
     def can_watch(self) -> bool:
         """Whether the boards show any state by which they could agree."""
 
+    def shows_updates(self) -> bool:
+        """Whether they show single updates. Otherwise they are seen to agree only while no write is on its way."""
+
+    def is_promised(self, state: str) -> bool:
+        """Whether all boards have to catch up in that state."""
+
     def begin(self, boards: Collection[str]) -> None:
         """Notes what these boards hold, now that a fault is over."""
 
-    def have_agreed(self, boards: Collection[str]) -> bool:
-        """Whether each of them has all of that."""
+    def find_lag(self, boards: Collection[str]) -> Lag:
+        """Empty if each of them has all of that."""
 
     def give_up(self, boards: Collection[str]) -> None:
         """Called if they have not agreed by the deadline."""
+
+
+class ReplicatedState:
+    """What each board holds of one state, such as the gossip store, and what all of them should come to hold."""
+
+    def __init__(self) -> None:
+        self.versions: dict[str, Versions] = defaultdict(dict)  # by board
+        self.awaited: Versions = {}
+        self.given_up: dict[str, Versions] = {}  # board -> what it has failed to get by a deadline
+        self.changed_ns = 0
+
+    def note_version(self, event: BoardEvent, key: Hashable, version: Any) -> None:
+        versions = self.versions[event.board]
+        if key not in versions or versions[key] < version:
+            versions[key], self.changed_ns = version, event.received_ns
+
+    def await_newest(self, boards: Collection[str]) -> None:
+        self.awaited = {}
+        for board in boards:
+            for key, version in self.versions[board].items():
+                if key not in self.awaited or self.awaited[key] < version:
+                    self.awaited[key] = version
+
+        # A board that is stuck would make every later heal wait in vain, so it counts only once it has moved.
+        self.given_up = {board: old for board, old in self.given_up.items() if self._lacks(board, old)}
+
+    def list_lagging(self, boards: Iterable[str]) -> list[str]:
+        return [board for board in boards if self._lacks(board, self.awaited)]
+
+    def _lacks(self, board: str, awaited: Versions) -> bool:
+        versions = self.versions[board]
+        return any(key not in versions or versions[key] < version for key, version in awaited.items())
 
 
 class ReportedAgreement:
@@ -55,10 +95,8 @@ class ReportedAgreement:
         self._cluster_state, self._board_ids = cluster_state, board_ids
         self._height_fields, self._digest_protocols = height_fields, digest_protocols
         self._lock = threading.Lock()
-        self._versions: dict[str, Versions] = defaultdict(dict)  # by board
+        self._states = {name: ReplicatedState() for name in LABELS}
         self._degraded_boards: set[str] = set()  # they have stopped taking part
-        self._awaited: Versions = {}
-        self._given_up: dict[str, Versions] = {}  # board -> what it has failed to get by a deadline
 
     def on_events(self, events: Iterable[BoardEvent]) -> None:
         with self._lock:
@@ -70,77 +108,101 @@ class ReportedAgreement:
                 elif event.kind == "degraded":
                     self._degraded_boards.add(event.board)
                 if held := self._read_version(event):
-                    item, version = held
-                    versions = self._versions[event.board]
-                    versions[item] = max(version, versions.get(item, version))
+                    name, key, version = held
+                    self._states[name].note_version(event, key, version)
 
     def _note_boot(self, event: BoardEvent) -> None:
         """A user's protocol reports again what it has kept. Ours keep all that is in their journal."""
         self._degraded_boards.discard(event.board)
         has_journal = event.fields.get("journal") == schema.JOURNAL_VALID
-        versions = self._versions[event.board].items()
-        self._versions[event.board] = {item: version for item, version in versions if has_journal and item[0] != OWN}
+        for name in [OWN] if has_journal else self._states:
+            self._states[name].versions[event.board] = {}
 
-    def _read_version(self, event: BoardEvent) -> tuple[tuple[str, Any], Any] | None:
+    def _read_version(self, event: BoardEvent) -> tuple[str, Hashable, Any] | None:
+        """The state, the key and the version that an event reports."""
         fields = event.fields
         if event.kind == held_versions.HELD_KIND:
-            return (OWN, fields["key"]), held_versions.read_held_version(event)
+            return OWN, fields["key"], held_versions.read_held_version(event)
         if event.kind in held_versions.STORE_KINDS and "stamp" in fields:
-            return (STORE, fields["key"]), held_versions.read_store_version(fields, self._board_ids[event.board])
+            return STORE, fields["key"], held_versions.read_store_version(fields, self._board_ids[event.board])
         if event.kind in held_versions.MIRROR_KINDS and fields.get("number") and "line" in fields:
-            return (MIRROR, fields["line"]), fields["number"]
+            return MIRROR, fields["line"], fields["number"]
         height = held_versions.read_next_height(event, self._height_fields)
-        return ((LOG, ""), height) if height is not None and height > 1 else None
+        return (LOG, "", height) if height is not None and height > 1 else None
+
+    @property
+    def own_change_ns(self) -> int:
+        """When a board last reported a new update of a user's protocol."""
+        return self._states[OWN].changed_ns
 
     def can_watch(self) -> bool:
+        has_digests = bool(self._digest_protocols) or self._cluster_state.has_digests
+        return self.shows_updates() or bool(self._height_fields) or has_digests
+
+    def shows_updates(self) -> bool:
         with self._lock:
-            has_versions = any(self._versions.values())
-        return has_versions or bool(self._height_fields or self._digest_protocols) or self._cluster_state.has_digests
+            return any(any(state.versions.values()) for state in self._states.values())
+
+    def is_promised(self, state: str) -> bool:
+        return state != OWN or bool(self._digest_protocols)
 
     def begin(self, boards: Collection[str]) -> None:
         with self._lock:
-            self._awaited = {}
+            for state in self._states.values():
+                state.await_newest(boards)
+
+    def find_lag(self, boards: Collection[str]) -> Lag:
+        with self._lock:
+            left_out = self._degraded_boards.union(*(state.given_up for state in self._states.values()))
+            awaited_boards = [board for board in boards if board not in left_out]
+            lag = {name: state.list_lagging(awaited_boards) for name, state in self._states.items()}
+
+        # A power cut may lose the event of an update, and boards forget deleted keys. Their digests settle that.
+        if (lag[STORE] or lag[MIRROR]) and self._cluster_state.wait_for_equal_digests(awaited_boards, 0.0):
+            del lag[STORE], lag[MIRROR]
+        if not lag[OWN]:
+            lag[DIGESTS] = self._list_boards_with_odd_digests(awaited_boards)
+        return {name: lagging for name, lagging in lag.items() if lagging}
+
+    def _list_boards_with_odd_digests(self, boards: Collection[str]) -> list[str]:
+        """Only boards that hold the same updates are compared, since a state may keep changing by itself."""
+        odd_boards: set[str] = set()
+        all_digests = self._cluster_state.custom_digests()
+        for digests in (all_digests.get(protocol, {}) for protocol in self._digest_protocols):
+            if len({digests.get(board) for board in boards}) <= 1:
+                continue
+            for group in self._group_by_own_updates(boards):
+                ((usual_digest, _count),) = Counter(map(digests.get, group)).most_common(1)
+                odd_boards.update(board for board in group if digests.get(board) != usual_digest)
+        return sorted(odd_boards)
+
+    def _group_by_own_updates(self, boards: Collection[str]) -> Iterable[list[str]]:
+        groups = defaultdict(list)
+        with self._lock:
             for board in boards:
-                for item, version in self._versions[board].items():
-                    if item not in self._awaited or self._awaited[item] < version:
-                        self._awaited[item] = version
-            # A board that is stuck would make every later heal wait in vain, so it counts only once it has moved.
-            self._given_up = {board: old for board, old in self._given_up.items() if self._list_lacking(board, old)}
+                groups[frozenset(self._states[OWN].versions[board].items())].append(board)
+        return groups.values()
 
     def have_agreed(self, boards: Collection[str]) -> bool:
-        with self._lock:
-            awaited_boards = [board for board in boards if board not in {*self._given_up, *self._degraded_boards}]
-            lacking = {state for board in awaited_boards for state in self._list_lacking(board, self._awaited)}
-        if lacking & {LOG, OWN}:
-            return False
-        # A power cut may lose the event of an update, and boards forget deleted keys. Their digests settle that.
-        if lacking and not self._cluster_state.wait_for_equal_digests(awaited_boards, 0.0):
-            return False
-        digests = self._cluster_state.custom_digests()
-        return all(
-            len({digests.get(protocol, {}).get(board) for board in awaited_boards}) <= 1
-            for protocol in self._digest_protocols
-        )
+        return not self.find_lag(boards)
 
     def have_caught_up(self, boards: Collection[str]) -> bool:
         """Like `have_agreed`, but it does not wait for digests if the boards report their single updates."""
         with self._lock:
-            if self._awaited:
-                return not any(self._list_lacking(board, self._awaited) for board in boards)
+            if any(state.awaited for state in self._states.values()):
+                return not any(state.list_lagging(boards) for state in self._states.values())
         return self.can_watch() and self.have_agreed(boards)
 
     def name_versions(self, board: str) -> dict[str, Any]:
         """What the board holds, for a person to read."""
         with self._lock:
-            versions = dict(self._versions[board])
-        names = {LOG: "next log height", STORE: "stamp of {!r}", MIRROR: "mirrored line {!r}", OWN: "holds {!r}"}
-        return {names[state].format(key): version for (state, key), version in versions.items()}
+            return {
+                LABELS[name].format(key): version
+                for name, state in self._states.items()
+                for key, version in state.versions[board].items()
+            }
 
     def give_up(self, boards: Collection[str]) -> None:
         with self._lock:
-            self._given_up |= {board: self._awaited for board in boards if self._list_lacking(board, self._awaited)}
-
-    def _list_lacking(self, board: str, awaited: Versions) -> set[str]:
-        """The states in which this board lacks one of those versions."""
-        versions = self._versions[board]
-        return {item[0] for item, version in awaited.items() if item not in versions or versions[item] < version}
+            for state in self._states.values():
+                state.given_up |= dict.fromkeys(state.list_lagging(boards), state.awaited)

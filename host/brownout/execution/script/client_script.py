@@ -118,7 +118,7 @@ class ClientScriptInjector(ScriptInjector):
     def _wait_for_strikes(self, moment: Moment) -> None:
         """A restart would swallow an earlier fault with a trigger on its board, whose proof may be on its way."""
         restarted_boards = {board for fault in moment.starts if restarts_boards(fault) for board in fault.boards}
-        for fault in list(self._unfinished.values()):
+        for fault in self.list_faults_in_place():
             if has_trigger(fault) and fault.end_s <= moment.at_s and restarted_boards & {*fault.boards}:
                 self._wait_until(partial(self._has_reached, FaultStage.PROVEN, fault), STRIKE_TIMEOUT_S)
 
@@ -126,7 +126,7 @@ class ClientScriptInjector(ScriptInjector):
         """The faults with a trigger that have struck, and were to be over by now. The others may need a request yet."""
         return [
             fault
-            for fault in list(self._unfinished.values())
+            for fault in self.list_faults_in_place()
             if has_trigger(fault) and FaultStage.PROVEN in self._stages[fault.id] and fault.end_s <= at_s
         ]
 
@@ -154,7 +154,7 @@ class ClientScriptInjector(ScriptInjector):
 
     def _can_any_board_join(self) -> bool:
         """Whether a restarted board is still on its way to the broker, and no fault of the script keeps it away."""
-        obstacles = [fault for fault in list(self._unfinished.values()) if fault.kind not in KEEPS_CONNECTIONS_KINDS]
+        obstacles = [fault for fault in self.list_faults_in_place() if fault.kind not in KEEPS_CONNECTIONS_KINDS]
         blocked_boards = {board for fault in obstacles for board in fault.boards or self.testbed.names}
         return not blocked_boards.issuperset(self.list_joining_boards())
 

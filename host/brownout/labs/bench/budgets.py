@@ -18,6 +18,7 @@ from ...config.faults.planned import PlannedFault
 from ...config.rig.boards import load_board_model
 from ...config.rig.file import Rig
 from ...config.rig.ledger import BLOCK_BYTES, DAY_S, FlashWearCounter, WearLedger
+from ...errors import RigError
 from ...hardware.flashing.board_image import JOURNAL_BLOCKS
 from ...hardware.flashing.build import build_firmware
 from ...hardware.flashing.session import FlashResult, FlashTarget
@@ -38,6 +39,20 @@ def require_cut_budget(plan: Plan, rig: Rig) -> None:
         ledger.require_erase_budget(
             upgrade_erases + Counter(dict.fromkeys(upgrade_erases, JOURNAL_BLOCKS)), rated_erases, requester
         )
+
+
+def can_afford_cuts(faults: Iterable[PlannedFault], boards: Sequence[str], rig: Rig) -> bool:
+    """Whether the budgets allow these faults now. boards: those that a fault may choose."""
+    assert rig.safety is not None
+    cuts_s: dict[str, list[float]] = defaultdict(list)
+    for fault in faults:
+        for board in fault.boards or boards:
+            cuts_s[board] += [time_s - fault.at_s for time_s in _power_cut_times_s(fault)]
+    try:
+        WearLedger(rig.source, rig.safety).require_cut_budget(cuts_s, "")
+    except RigError:
+        return False
+    return True
 
 
 def _planned_upgrade_erases(plan: Plan) -> Counter[str]:

@@ -16,9 +16,14 @@ MAX_CASES, MAX_BOARDS = 5, 8
 MIN_SHOWN_LAG_SHARE = 0.01  # of the greatest lag of a case; a smaller one would not show in its picture
 
 
+def has_many_faults(rows: Sequence[FaultRow]) -> bool:
+    """The further round does not count, so that it does not change how a campaign's faults are shown."""
+    return sum(not row.get("is_further") for row in rows) > MAX_FAULTS_IN_ORDER
+
+
 def note_slow_cases(run: Run, rows: Sequence[FaultRow]) -> list[dict[str, Any]]:
     """rows: those of this piece. Returns the slowest cases of the run so far, the slowest first."""
-    if len(rows) <= MAX_FAULTS_IN_ORDER and run.piece.is_whole:
+    if not has_many_faults(rows) and run.piece.is_whole:
         return []
     cases = [_note_lags(run, row) for row in list_slowest(rows)[:MAX_CASES]]
     return run.piece.add_up("slow cases", cases, _keep_slowest)

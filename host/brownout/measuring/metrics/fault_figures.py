@@ -151,7 +151,9 @@ class FaultFigures:
         return other.from_ns > self._fault.from_ns and (own_s is None or own_s != other_s)
 
     def _cuts_links(self, other: Outage, at_ns: int) -> bool:
-        """Whether that fault still cuts links then, and is not about to end together with this one."""
+        """Whether that fault still cuts links between survivors then, and is not about to end with this one."""
+        if self._run.is_lasting(other.fault):
+            return False
         link_faults = self._run.timeline.period_at(at_ns).link_faults
         is_cutting = any(fault.fault == other.fault and fault.effect == CUT for fault in link_faults)
         return is_cutting and self._planned_end_s(other) != self._planned_end_s(self._fault)
@@ -183,7 +185,7 @@ class FaultFigures:
     def _measure_downtime(self, name: str) -> Case:
         waits = self._run.waits[name]
         from_ns, until_ns = self.find_downtime_span_ns(name)
-        downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns, self._find_silence_ns(waits))
+        downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns, self.quiet_from_ns)
         if downtime is None:
             return Case(None)
         if self._was_host_away():
@@ -293,7 +295,14 @@ class FaultFigures:
         run = self._run
         store = run.store if run.store and run.store.holdings.updates else None
         has_own = run.own_store is not run.store and run.own_store and run.own_store.holdings.updates
-        return dict(zip(CATCH_UPS, (store, run.log, run.own_store if has_own else None), strict=True))
+        meters = dict(zip(CATCH_UPS, (store, run.log, run.own_store if has_own else None), strict=True))
+
+        # A board that is cut off for good goes on running, but only the survivors can catch up.
+        link_faults = run.timeline.period_at(self.end.at_ns).link_faults
+        if run.lost_boards and any(fault.effect == CUT and run.is_lasting(fault.fault) for fault in link_faults):
+            survivors = run.timeline.without(run.lost_boards)
+            return {name: one and SpreadMeter(one.holdings, survivors, run.ended_ns) for name, one in meters.items()}
+        return meters
 
     @cached_property
     def _catch_ups(self) -> dict[str, Case]:

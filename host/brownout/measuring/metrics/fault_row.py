@@ -38,6 +38,7 @@ class MeasuredFault(TypedDict):
     parameters: dict[str, Any]
     is_judged: bool
     is_quiet: bool  # the clients fell silent for its heal
+    is_further: NotRequired[bool]  # it belongs to the further round, and only its recovery is a sample
     began_s: float
     released_s: float  # when the power or the links returned
     lasted_ms: float | None

@@ -28,6 +28,7 @@ UNDER_LOAD = "under_load"
 CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
 RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
 LEADERLESS = "leaderless time"
+RECOVERY_FIGURES = (RECOVERY, "store catch-up", "log catch-up", "own catch-up")
 FAULT_WRITE, FAULT_SPREAD = "latency of a write during a fault", "spread during a fault"
 FAILOVER_COMMIT, FAILOVER_TAKEOVER = "time until the next decision after a fail-over", "take-over"
 MEDIAN_INTERVAL_KEY = "p50_interval_ms"  # in a summary
@@ -89,12 +90,14 @@ def read_state(row: FaultRow, figure: str) -> str:
 
 def set_aside_loaded_heals(rows: Iterable[FaultRow]) -> list[FaultRow]:
     """For a comparison of stored rows. Those of earlier releases count catch-ups that a request may have ended."""
-    states = {name_key(figure): UNDER_LOAD for figure in (RECOVERY, "store catch-up", "log catch-up", "own catch-up")}
+    states = {name_key(figure): UNDER_LOAD for figure in RECOVERY_FIGURES}
     return [row if "is_quiet" in row else {**row, "states": {**row.get("states", {}), **states}} for row in rows]
 
 
 def read_sample(row: FaultRow, figure: str) -> Duration | None:
     """What the fault adds to a summary of that figure."""
+    if row.get("is_further") and figure not in RECOVERY_FIGURES:
+        return None  # it was shorter than the campaign's own, and came only to supply a recovery
     if figure in STATELESS_FIGURES:
         value = STATELESS_FIGURES[figure](row) if row.get("is_judged") else None
         return Duration.from_json(value) if value else None

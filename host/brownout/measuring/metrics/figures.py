@@ -17,6 +17,7 @@ from typing import Any, Final
 from ...checkers.analysis.holdings.divergence import Divergence
 from ...checkers.analysis.holdings.gossip_spread import UNCERTAIN_FROM_SHARE, Spread
 from ...checkers.analysis.holdings.holdings import LOG_KEY, Holdings
+from ...checkers.analysis.run.quiet_heals import list_measured_faults
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.service.client_request import Request
 from ...checkers.analysis.service.latency import DecisionTiming, measure_vote_delays_ms, time_decisions
@@ -55,11 +56,11 @@ class RunFigures:
 
     def __init__(self, run: Run, faults: Sequence[Outage] | None = None) -> None:
         self.run = run
-        self._faults = run.outages_in_piece if faults is None else faults
-        self.spreads: list[Spread] = run.store.spreads if run.store else []
-        self._boundaries_ns = sorted(
-            {run.zero_ns, run.ended_ns, *(at_ns for fault in run.outages for at_ns in self.run.span_ns(fault))}
-        )
+        self._faults = list_measured_faults(run) if faults is None else faults
+        all_spreads = run.store.spreads if run.store else []
+        self.spreads = [spread for spread in all_spreads if run.is_before_further_round(spread.update.at_ns)]
+        edges_ns = (at_ns for fault in run.outages for at_ns in run.span_ns(fault))
+        self._boundaries_ns = sorted({run.zero_ns, run.measured_until_ns, run.ended_ns, *edges_ns})
 
     @cached_property
     def judged_spreads(self) -> list[Spread]:
@@ -67,10 +68,13 @@ class RunFigures:
         return list(filter(self._is_judged, self.spreads))
 
     def _is_judged(self, spread: Spread) -> bool:
-        return self.run.judged_time.covers(spread.update.at_ns, spread.update.at_ns + round(spread.all.ms * 1e6))
+        return self._is_measured(spread.update.at_ns, spread.update.at_ns + round(spread.all.ms * 1e6))
+
+    def _is_measured(self, from_ns: int, until_ns: int) -> bool:
+        return self.run.is_before_further_round(from_ns) and self.run.judged_time.covers(from_ns, until_ns)
 
     def select_judged(self, requests: Iterable[Request]) -> list[Request]:
-        return [request for request in requests if self.run.judged_time.covers(request.planned_ns, request.until_ns)]
+        return [request for request in requests if self._is_measured(request.planned_ns, request.until_ns)]
 
     @cached_property
     def divergence(self) -> Divergence | None:
@@ -79,13 +83,17 @@ class RunFigures:
 
     @cached_property
     def decisions(self) -> list[DecisionTiming]:
-        return [timing for timing in time_decisions(self.run) if self.run.piece.has(timing.decided_ns)]
+        run = self.run
+        timings = (timing for timing in time_decisions(run) if run.piece.has(timing.decided_ns))
+        return [timing for timing in timings if run.is_before_further_round(timing.decided_ns)]
 
     @cached_property
     def failovers(self) -> list[FailOver]:
         """Their errors cover the date of the cut, and the clocks of the boards that reported what followed."""
         failovers = []
         for failover in self._find_failovers():
+            if failover.fault in self.run.further_ids:
+                continue
             clock_error_ms = sum(self.run.timeline.report_dates.bound_clock_errors_ns(failover.cut_ns)) / 1e6
             commit_error_ms = failover.commit_error_ms + clock_error_ms
             takeover_error_ms = failover.takeover_error_ms + clock_error_ms
@@ -144,7 +152,7 @@ class RunFigures:
         """The figures of the updates and operations that began in that period, and of its time."""
         run = self.run
         indexes = run.store.updates_between(from_ns, until_ns) if run.store else range(0)
-        spreads = (self.spreads[index] for index in indexes)
+        spreads = self.spreads[indexes.start : indexes.stop]
         spread = summarise_durations(spread.all for spread in spreads if self._is_judged(spread))
         if run.store and run.store.holdings.unreported_count and run.store.is_blind(from_ns, until_ns):
             spread.setdefault("uncertain", 1)  # an update of this period may be missing altogether
@@ -174,8 +182,8 @@ class RunFigures:
 
     @cached_property
     def overall(self) -> dict[str, Any]:
-        figures = self.measure_period(self.run.zero_ns, self.run.ended_ns)
-        figures["divergence"] = self._measure_divergence(self.spread_from_ns, self.run.ended_ns)
+        figures = self.measure_period(self.run.zero_ns, self.run.measured_until_ns)
+        figures["divergence"] = self._measure_divergence(self.spread_from_ns, self.run.measured_until_ns)
         return {**figures, "spread_ms": self.summarise_spreads(spread.all for spread in self.judged_spreads)}
 
     def list_judged_writes(self, from_ns: int, until_ns: int) -> list[range]:
@@ -236,7 +244,8 @@ class RunFigures:
 
     def fault_rows(self, phases: Iterable[str] = ALL_PHASES) -> list[MeasuredFault]:
         """One row for each fault. `before` and `after` reach to the nearest start or end of another fault."""
-        return [self._build_fault_row(fault, phases) for fault in self._faults]
+        rows = (self._build_fault_row(fault, phases) for fault in self._faults)
+        return [row for row in rows if row["recovery"] or not row.get("is_further")]  # it came only for that
 
     def _build_fault_row(self, fault: Outage, phases: Iterable[str]) -> MeasuredFault:
         run, figures = self.run, self._figures_by_fault[fault.fault]
@@ -277,6 +286,8 @@ class RunFigures:
             },
             "states": figures.list_states(),
         }
+        if fault.fault in run.further_ids:
+            row["is_further"] = True
         if own_catch_up := cases["own catch-up"]:
             row["own_catch_up"] = own_catch_up
         if onset_downtime := cases[ONSET_DOWNTIME]:
@@ -333,13 +344,14 @@ class RunFigures:
         if (store := self.run.store) is None:
             return []
         indexes = {index for fault in self.run.outages for index in store.updates_between(*self.run.span_ns(fault))}
-        return [self.spreads[index].all for index in sorted(indexes) if self._is_judged(self.spreads[index])]
+        return [store.spreads[index].all for index in sorted(indexes) if self._is_judged(store.spreads[index])]
 
     def first_suspicions(self) -> list[Duration]:
         """For each fault and each board that it took out of reach, the time until another first suspected it."""
         durations: dict[tuple[str, str], list[Duration]] = defaultdict(list)
         for fault, figures in self._figures_by_fault.items():
-            for subject, duration in figures.view_changes[0] if figures.is_judged else ():
+            is_sample = figures.is_judged and fault not in self.run.further_ids
+            for subject, duration in figures.view_changes[0] if is_sample else ():
                 durations[fault, subject].append(duration)
         return [first for _, group in sorted(durations.items()) if (first := duration_percentile(group, 0))]
 

@@ -15,7 +15,7 @@ from .figures import STALENESS_DELAYS_MS, RunFigures
 def add_up_overall(figures: RunFigures) -> dict[str, Any]:
     """Like `RunFigures.overall` without the spread, for the run until the end of this piece."""
     run, piece = figures.run, figures.run.piece
-    span_ns = from_ns, until_ns = max(run.zero_ns, piece.from_ns), min(run.ended_ns, piece.until_ns)
+    span_ns = from_ns, until_ns = max(run.zero_ns, piece.from_ns), min(run.measured_until_ns, piece.until_ns)
     period = figures.measure_period(*span_ns)
     judged_ns = max(1, piece.add_up("judged time", run.judged_time.length_ns(*span_ns)))
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any
 
+from ...checkers.analysis.run.quiet_heals import list_measured_faults
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.service.waiting import LOG
 from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Duration, round_error
@@ -49,7 +50,9 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
     earliest_ends_ns = list(accumulate((request.until_ns for request in reversed(served)), min))[::-1]
     meter = run.log or run.store
     recoveries = []
-    for outage in sorted((outage for outage in run.outages_in_piece if outage.until_ns is not None), key=run.date_end):
+    for outage in sorted(
+        (outage for outage in list_measured_faults(run) if outage.until_ns is not None), key=run.date_end
+    ):
         healed_ns = run.date_end(outage).at_ns
         first_decision_s, first_operation_s = (
             (ends_ns[index] - healed_ns) / 1e9 if (index := bisect_left(starts_ns, healed_ns)) < len(ends_ns) else None

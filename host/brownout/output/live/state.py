@@ -160,6 +160,8 @@ class LiveState:
             filter_protocols(lambda protocol: protocol.changes, protocols) or self._own_converging_protocols
         )
         self._dirty_sections.add("votes")
+        # A fault of the further round may never come, so it is listed only once it has begun.
+        self._planned_faults |= {one["id"]: PlannedFault.from_json(one) for one in plan.get("further_faults", ())}
         for entry in plan.get("faults", ()):
             fault = PlannedFault.from_json(entry)
             self._planned_faults[fault.id] = fault

@@ -16,7 +16,7 @@ from ...checkers.analysis.holdings.holdings import Holdings
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.stats.distribution import MAX_ERROR_SHARE, pick_statistic
 from ...checkers.analysis.timeline.judged_time import JudgedTime
-from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
+from ...measuring.degradation.slow_cases import has_many_faults
 from ...measuring.metrics.fault_summary import (
     CUT_SHORT,
     CUT_SHORT_KEY,
@@ -301,13 +301,15 @@ PERIOD_COLUMNS: Columns = {
 
 def fault_table(faults: Sequence[Figures], columns: Sequence[str] = tuple(FAULT_COLUMNS)) -> Table:
     """One row for each fault: in the order of time if there are few, otherwise the worst first."""
-    faults = faults if len(faults) <= MAX_FAULTS_IN_ORDER else rank_worst_first(faults)
-    labelled = [
-        (f"{row['fault']} {row['kind']}" + ("" if row.get("is_judged", True) else ", not judged"), row)
-        for row in faults
-    ]
+    faults = rank_worst_first(faults) if has_many_faults(faults) else faults
+    labelled = [(_label_fault(row), row) for row in faults]
     has_log = keeps_log(faults)
     return _build_table("fault", labelled, {name_column(name, has_log): FAULT_COLUMNS[name] for name in columns})
+
+
+def _label_fault(row: Figures) -> str:
+    label = f"{row['fault']} {row['kind']}" + (" again" if row.get("is_further") else "")
+    return label + ("" if row.get("is_judged", True) else ", not judged")
 
 
 def name_column(name: str, has_log: bool) -> str:
@@ -329,7 +331,7 @@ def drop_gaps_between_requests(table: Table) -> Table:
 
 def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tuple(FIGURES)) -> Table:
     """One row for each kind of fault and each figure that it has. No rows if there are few faults."""
-    summaries = summarise_by_kind(faults) if len(faults) > MAX_FAULTS_IN_ORDER else {}
+    summaries = summarise_by_kind(faults) if has_many_faults(faults) else {}
     rows = [
         [f"{kind}: {name_column(name, keeps_log(faults))}", f"{summary[name]['count']} of {summary['count']}"]
         + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]

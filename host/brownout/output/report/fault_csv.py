@@ -61,6 +61,8 @@ def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str
     own_names = run.history.manifest.get("own_names", {})
     lines = []
     for fault in fault_rows(run):
+        if fault["id"] in run.further_ids and fault["id"] not in figures_by_fault:
+            continue  # it was only judged
         line = {"fault": fault["id"], "kind": fault["kind"], "boards": " ".join(fault["boards"])}
         if own_names:
             line["names"] = ", ".join(own_names.get(board, board) for board in fault["boards"])

@@ -15,6 +15,7 @@ from ...checkers.analysis.run.run import Run
 from ...history.folder import read_faults, read_manifest_and_plan
 from ...history.types import History
 from ...history.verdict import VerdictDocument
+from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
 from ...measuring.metrics.fault_summary import pick_headline_figures
 from ..story import Story, tell_story
 from . import convergence, page, svg, timelines
@@ -109,7 +110,7 @@ def _describe_marks(trend: Sequence[Mapping[str, Any]], name: str) -> str:
 def _list_faults_before_violation(run: Run, verdict: VerdictDocument, story: Story | None) -> list[dict[str, Any]]:
     """Those of the story and, unless it has all that matter, the latest."""
     at_s = first["at_s"] if (first := verdict.get("first")) else None
-    if at_s is None or len(run.outages) <= convergence.MAX_FAULTS_IN_ORDER:  # the timeline shows so few
+    if at_s is None or len(run.outages) <= MAX_FAULTS_IN_ORDER:  # the timeline shows so few
         return []
     figures = {row["fault"]: row for row in verdict["metrics"]["faults"]}
     earlier = [

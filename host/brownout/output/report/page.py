@@ -17,6 +17,7 @@ from ...history.failed_test import read_failed_test
 from ...history.in_progress import is_run_in_progress
 from ...history.types import History, check_status
 from ...history.verdict import VerdictDocument
+from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
 from ...measuring.metrics.fault_summary import FaultRow
 from ...measuring.metrics.figures import RunFigures
 from ...measuring.metrics.run_database import RunDatabase
@@ -161,7 +162,7 @@ def describe_verdict(verdict: VerdictDocument, expected_failures: Sequence[str] 
     not_valid = [check for check in verdict.get("checks", ()) if check["verdict"] != "valid"]
     if [check["name"] for check in not_valid] == ["faults"]:
         proven_count, planned_count = (not_valid[0].get("metrics", {}).get(name, 0) for name in ("proven", "planned"))
-        if convergence.MAX_FAULTS_IN_ORDER < proven_count < planned_count:
+        if MAX_FAULTS_IN_ORDER < proven_count < planned_count:
             sentence = (
                 f"Every check of the boards passed, but only {proven_count} of {planned_count} faults are proven."
             )

@@ -14,7 +14,7 @@ from markupsafe import Markup
 
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.stats.distribution import Duration, does_error_matter
-from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
+from ...measuring.degradation.slow_cases import has_many_faults
 from ...measuring.metrics.fault_summary import (
     MEASURED,
     NOT_JUDGED,
@@ -59,7 +59,7 @@ MARKED_POINT = Markup('<path d="M{} {}{}" class="{} bound">{}</path>')
 def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, Any] | None:
     """For the macro `recoveries` of findings.html. None if the run has few faults, or no state that converges."""
     rows = metrics["faults"]
-    if len(rows) <= MAX_FAULTS_IN_ORDER or not any(row[RECOVERY] for row in rows):
+    if not has_many_faults(rows) or not any(row[RECOVERY] for row in rows):
         return None
     scale = timelines.run_time_scale(run)
     format_moment = partial(scale.clock.format, digits=0)

@@ -11,6 +11,7 @@ from ...checkers.analysis.stats.distribution import duration_to_json
 from ...measuring.metrics.fault_summary import (
     CUT_SHORT,
     LEADERLESS,
+    MEASURED,
     NOT_JUDGED,
     NOTHING,
     ONSET_DOWNTIME,
@@ -22,6 +23,7 @@ from ...measuring.metrics.fault_summary import (
     keeps_log,
     name_longest_part,
     read_sample,
+    read_state,
     summarise_by_kind,
     summarise_figure,
 )
@@ -72,6 +74,14 @@ def describe_typical_recovery(rows: Sequence[FaultRow]) -> str:
     if CUT_SHORT in counts:
         text += f", {counts[CUT_SHORT]} of them cut short by the next"
     return text + "".join(f"; {clause}" for clause in left_out) + "."
+
+
+def explain_untested_recovery(rows: Sequence[FaultRow]) -> str:
+    """Why no fault has a recovery time. Empty if one has, or if the boards show no state that could recover."""
+    states = {read_state(row, RECOVERY) for row in rows if row.get(RECOVERY)}
+    if not states or not states.isdisjoint((MEASURED, CUT_SHORT)):
+        return ""
+    return "no quiet heal left a board behind" if states - {NOTHING} else "no heal left a board behind"
 
 
 def _list_medians_by_kind(rows: Sequence[FaultRow]) -> str:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakKeyDictionary
 
 from ...history.examination import all_operations
+from ...history.held_versions import STORE
 from ...history.piece import FOREVER_NS
 from ...history.types import Operation
 
@@ -83,11 +84,18 @@ class MarkerAgreement:
     def can_watch(self) -> bool:
         return self.markers.has_write_before(self._now_ns())
 
+    def shows_updates(self) -> bool:
+        return True
+
+    def is_promised(self, state: str) -> bool:
+        return True
+
     def begin(self, boards: Collection[str]) -> None:
         self._from_ns = self._now_ns()
 
-    def have_agreed(self, boards: Collection[str]) -> bool:
-        return all(self.markers.find_caught_up_ns(board, self._from_ns) != FOREVER_NS for board in boards)
+    def find_lag(self, boards: Collection[str]) -> dict[str, list[str]]:
+        lagging = [board for board in boards if self.markers.find_caught_up_ns(board, self._from_ns) == FOREVER_NS]
+        return {STORE: lagging} if lagging else {}
 
     def give_up(self, boards: Collection[str]) -> None:
         """The next heal waits for them again."""

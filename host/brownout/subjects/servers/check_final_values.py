@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from ...checkers.analysis.run.quiet_heals import find_quiet_from_ns, find_unaided_until_ns
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.timeline.stretches import overlaps_of
+from ...checkers.convergence import report_missed_heals
 from ...checkers.evidence import Findings, deadline
 from ...consistency.workloads.model import (
     WorkloadProblem,
@@ -23,6 +24,7 @@ from ...consistency.workloads.model import (
 )
 from ...history.examination import all_operations
 from ...history.finding_kinds import FindingKind
+from ...history.held_versions import STORE
 from ...history.types import CLOSING, Check, Operation
 from ...util.plurals import format_count
 from .campaign import WEAK_LEVELS
@@ -30,6 +32,7 @@ from .catch_up import MARKER_KEY, find_stale_read
 from .load import KEPT_KEYS, NEVER_WRITTEN, OWN_CAS_PREFIX
 from .replaced_values import WRITES, ReplacedValues, answering_board
 
+LATE_READS_NS = 500_000_000  # under load, a run goes on reading for so long after a deadline
 WRONG = (
     "after the last fault, a server did not answer, or the servers did not agree on a key, within `converge_within_s`; "
     "or one answered with a value that no client had written, or ended with one that an acknowledged write had"
@@ -106,15 +109,17 @@ def find_lasting_mismatches(operations: Iterable[Operation]) -> Iterator[list[Op
     return (series for series in tries.values() if series[-1].status == "mismatch")
 
 
-def _check_quiet_heals(run: Run, findings: Findings) -> None:
-    """Checks that no server was still behind once the clients had been quiet for the whole limit."""
+def _check_awaited_heals(run: Run, findings: Findings) -> None:
+    """Checks that no server was still behind once the run had waited for it for the whole limit."""
     for fault in run.outages_in_piece:
-        if find_quiet_from_ns(run, fault) is None or run.timeline.mishaps_touching(fault.fault):
+        is_quiet = find_quiet_from_ns(run, fault) is not None
+        if not (is_quiet or fault.fault in run.further_ids) or run.timeline.mishaps_touching(fault.fault):
             continue
         from_ns = run.timeline.recovered_ns(fault)
         due_ns = run.timeline.find_deadline_ns(from_ns, run.converge_ns, ())
         is_calm = overlaps_of(run.stretches.across_standstills.of_cluster, from_ns, due_ns, run.converge_ns)
-        if is_calm and (read := find_stale_read(run, from_ns, due_ns, find_unaided_until_ns(run, fault))):
+        until_ns = find_unaided_until_ns(run, fault) if is_quiet else due_ns + LATE_READS_NS
+        if is_calm and (read := find_stale_read(run, from_ns, due_ns, until_ns)):
             detail = f"{read.board} still lacked a write {run.converge_ns / 1e9:g} s after {fault.fault} had ended"
             missed = deadline(due_ns - run.converge_ns, run.converge_ns, "converge_within_s")
             findings.wrong(detail, read, causes=[missed], kind=FindingKind.LATE, board=read.board)
@@ -128,7 +133,8 @@ def check(run: Run) -> Check:
         for read in find_invented_values(all_operations(run.history)):
             answer = f"matched {read.expected!r}" if read.operation == "cas" else f"answered {read.result!r}"
             findings.wrong(f"{read.answered} {answer} for {read.key!r}, which no client wrote", read)
-    _check_quiet_heals(run, findings)
+    _check_awaited_heals(run, findings)
+    report_missed_heals(run, findings, STORE)
     if not run.piece.is_last or not run.finished:
         return findings.not_tested("the run did not reach its final reads")
     if run.lacks_quorum:

@@ -109,6 +109,7 @@ def repeat_fault(fault, rate, seed):
 def assert_mostly_within_error(cases):
     """cases: (the stated figure, the true time)."""
     misses = [(stated, true_ms) for stated, true_ms in cases if abs(stated["ms"] - true_ms) > stated["error_ms"]]
+    misses = [(stated, true_ms) for stated, true_ms in misses if not (stated["more_than"] and stated["ms"] < true_ms)]
     assert cases and len(misses) <= 0.05 * len(cases), misses
 
 
@@ -121,7 +122,8 @@ def test_lost_quorum_has_its_downtime_at_any_load(rate, seed):
     cases = []
     for row in rows:
         away_ms, stated = row["lasted_ms"] + row["join"]["ms"], row["during"]["outage"]["log"]
-        assert away_ms - 25 <= stated["ms"] <= away_ms + 1000, "the figure itself does not depend on the load"
+        least_ms = away_ms - (50 if stated["more_than"] else 25)  # a lower bound has only the sure part
+        assert least_ms <= stated["ms"] <= away_ms + 1000, "the figure itself does not depend on the load"
         cases.append((stated, away_ms))
     assert_mostly_within_error(cases)
 
@@ -137,6 +139,7 @@ def test_lost_learner_causes_no_downtime_at_any_load(rate, seed):
 
 
 @pytest.mark.rest
+@pytest.mark.schedule_only
 def test_soak_asks_often_enough_within_the_budget_of_wear():
     """A decision costs a voter's journal at most 0.06 erases. The budget is a year's share of its 32 blocks."""
     duration_s = 150

@@ -12,6 +12,7 @@ from brownout.measuring.metrics.run_metrics import analyse_run
 
 
 @pytest.mark.rest
+@pytest.mark.schedule_only
 def test_tripled_run_has_triple_counts(tmp_path: Path, run_folder: Callable[[str, Path], Path]) -> None:
     original = run_folder("chips", tmp_path)
     with RunDatabase(original) as database:

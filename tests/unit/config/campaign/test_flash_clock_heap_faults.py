@@ -137,6 +137,7 @@ def test_failed_write_raises_and_keeps_old_value(failure_mode: str) -> None:
 
 
 @pytest.mark.rest
+@pytest.mark.schedule_only
 def test_board_degrades_and_recovers_under_memory_pressure() -> None:
     fault = "kind = 'pressure'\nselect = ['b2']\nat_s = 1\nfor_s = 2"
     run = simulate(plan(campaign_with_fault(fault), SIM_RIG, 3), SIM_RIG)
@@ -287,6 +288,7 @@ def test_board_that_degrades_without_a_fault_is_invalid() -> None:
 
 
 @pytest.mark.rest
+@pytest.mark.schedule_only
 def test_restart_during_a_fault_does_not_prove_its_heal() -> None:
     campaign = parse_campaign_text(
         "[campaign]\nname = 'w'\nduration_s = 14\nvoters = 3\n"

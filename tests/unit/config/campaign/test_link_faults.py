@@ -78,6 +78,7 @@ def records_by_stage(records: Sequence[FaultRecord]) -> dict[FaultStage, Any]:
 
 @pytest.mark.rest
 @pytest.mark.parametrize("kind", ["isolate", "loss", "roaming", "link_flap"])
+@pytest.mark.schedule_only
 def test_unreadable_counters_leave_fault_unproven_but_healed(kind: str) -> None:
     session, record, link = session_with_failing_links(single_fault_plan(kind), "counts")
     session.run()

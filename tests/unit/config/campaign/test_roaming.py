@@ -92,6 +92,7 @@ def evidence_by_stage(records: Sequence[FaultRecord]) -> dict[FaultStage, Any]:
     return {record.stage: record.evidence for record in records}
 
 
+@pytest.mark.schedule_only
 def test_roaming_boards_disconnect_and_reconnect() -> None:
     run = simulate(plan(campaign_with_fault("at_s = 1.0\nfor_s = 3.0\nselect = ['b1', 'b2']"), SIM_RIG, 1), SIM_RIG)
     assert run.verdict == "valid", run.document["checks"]

@@ -53,18 +53,18 @@ def test_plan_with_enough_boot_time_is_unchanged(name: str, boot_s: float) -> No
         ("aaa", {}, 2 * 3 * 1.4),
         ("aab", {}, 2 * 2 * 1.4),  # two hubs work side by side
         ("aab", {"stagger_s": 0.5}, 3 * 1.4 + 2 * 0.5 + 2 * 1.4),
-        ("abc", {"times": 3, "period_s": 0.3}, 3 * (2 * 1.4 + 0.3)),
+        ("abc", {"times": 3, "period_s": 0.3}, 3 * 2 * 1.4),
     ],
 )
 def test_plan_leaves_room_for_slow_switches(switches: str, parameters: dict[str, Any], switching_s: float) -> None:
     boards = ("b1", "b2", "b3")
     faults = (
-        PlannedFault("f01", "cut", 1.0, 1.0, boards, parameters=parameters),
+        PlannedFault("f01", "power_flap" if "times" in parameters else "cut", 1.0, 1.0, boards, parameters=parameters),
         PlannedFault("f02", "cut", 2.5, 1.0, boards),
     )
     planned = replace(plan(load_campaign("chips"), RIG, 1), faults=faults)
     switch_times = {board: SwitchTime(switch, 1.4) for board, switch in zip(boards, switches, strict=True)}
-    assert 0 <= with_boot_pauses(planned, 2.0, switch_times).faults[1].at_s - (1.0 + 1.0 + switching_s + 2.0) < 1
+    assert 0 <= with_boot_pauses(planned, 2.0, switch_times).faults[1].at_s - (faults[0].end_s + switching_s + 2) < 1
 
 
 @pytest.mark.parametrize("kind", ["cut", "isolate"])

@@ -157,8 +157,10 @@ def test_plan_over_budget_is_rejected_upfront(rig: Rig, tmp_path: Path) -> None:
     budgets.require_cut_budget(mild_plan, rig)
     assert isinstance(rig.place, BenchSpec)
     ledger = WearLedger(rig.source, rig.place.safety)
+    assert budgets.can_afford_cuts(mild_plan.faults, ["b2"], rig)
     ledger.record_power_cuts(["b2"])
     ledger.record_power_cuts(["b2"])
+    assert not budgets.can_afford_cuts(2 * mild_plan.faults, ["b2"], rig)
     with pytest.raises(RigError, match=r"campaign c: b2 has had 2 power cycles within the last minute.*free again in"):
         budgets.require_cut_budget(mild_plan, rig)
     budgets.require_cut_budget(mild_plan, rig.forced())

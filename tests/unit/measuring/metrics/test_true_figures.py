@@ -36,6 +36,7 @@ from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 from true_figures import MS, Between, Downtime, Truth
 
+pytestmark = pytest.mark.schedule_only
 CAMPAIGN_COUNT = int(os.environ.get("BROWNOUT_CAMPAIGNS", quick_or_long(200, 1000)))
 BATCH_SIZE = 25
 TOLERANCE_MS = 15

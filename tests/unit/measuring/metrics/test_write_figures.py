@@ -32,6 +32,7 @@ AFTERMATH_NS = 5 * 10**9
 
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(1, 3))
+@pytest.mark.schedule_only
 def test_write_figures_are_the_medians_of_the_planted_latencies(seed):
     history, random = run_on_sim(parse_campaign_text(CAMPAIGN), seed).history, Random(seed)
     run = measure_run(history).run

@@ -36,7 +36,7 @@ from long_campaigns import cut_at_random, iter_differences, look_out, record_run
 from patched_firmware import copy_and_patch_firmware, run_with_firmware
 from sim_runner import SIM_RIG, parse_campaign_text
 
-pytestmark = [pytest.mark.rest, pytest.mark.xdist_group("live judging")]
+pytestmark = [pytest.mark.rest, pytest.mark.xdist_group("live judging"), pytest.mark.schedule_only]
 
 MANY_FAULTS = """
 [campaign]

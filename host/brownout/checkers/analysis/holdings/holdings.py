@@ -12,6 +12,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from ....config.faults.kinds import CABLE_KINDS, STEPS_AND_WAITS, kind_named
@@ -121,6 +122,10 @@ class Holdings:
             )
             periods.append((key, min(times_ns[0] for times_ns, _ in all_series), max(arrivals_ns, default=NEVER_NS)))
         return periods
+
+    def list_lives(self, board: str) -> list[tuple[int, int]]:
+        """(from, until) for each time in which the board lost nothing."""
+        return list(pairwise([*self._life_starts_ns[board], NEVER_NS]))
 
     def iter_lags(self, board: str, end_ns: int) -> Iterator[tuple[int, int, int]]:
         """Yields (from, until, written) in order: in that time, the oldest update that the board lacked was written."""

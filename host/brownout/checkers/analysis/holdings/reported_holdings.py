@@ -134,4 +134,8 @@ def _do_digests_contradict(run: RunIndex, fingerprints: Mapping[str, int]) -> bo
     """Whether the boards ended in the same state, but with different reports: then some update was not reported."""
     states = [state["boards"] for state in run.manifest.digests.values() if state["same"]]
     are_equal = bool(states) and all(len(set(digests.values())) == 1 for digests in states)
-    return are_equal and len({fingerprints.get(board) for board in states[0]}) > 1
+    # A state that changes by itself may have moved on since the run read those digests.
+    last_boots = (run.boots[board][-1] for board in states[0] if run.boots.get(board)) if are_equal else ()
+    last_digests = {event.fields["digest"] for boot in last_boots for event in list(boot.of(DIGEST_KINDS))[-1:]}
+    has_moved_on = len(states) == 1 and len(last_digests) > 1 and len(run.manifest.digest_changes) == 1
+    return are_equal and not has_moved_on and len({fingerprints.get(board) for board in states[0]}) > 1

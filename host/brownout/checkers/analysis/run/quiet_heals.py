@@ -28,6 +28,12 @@ def find_quiet_from_ns(run: Run, fault: Outage) -> int | None:
     return next((record.evidence[QUIET_FROM_NS] for record in records if QUIET_FROM_NS in record.evidence), None)
 
 
+def list_measured_faults(run: Run) -> list[Outage]:
+    """The faults of the piece that have metrics. Those that the further round heals under load are only judged."""
+    faults = run.outages_in_piece
+    return [fault for fault in faults if fault.fault not in run.further_ids or find_quiet_from_ns(run, fault)]
+
+
 def find_unaided_until_ns(run: Run, fault: Outage) -> int:
     """Until when no request can have helped the boards after this fault.
 

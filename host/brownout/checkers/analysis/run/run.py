@@ -221,7 +221,7 @@ class Run(RunIndex):
 
     def add_up_longest_downtime_ns(self, name: str) -> int:
         """The longest downtime of the operations of LOG or GOSSIP, from time 0 until the end of this piece."""
-        span_ns = max(self.zero_ns, self.piece.from_ns), min(self.ended_ns, self.piece.until_ns)
+        span_ns = max(self.zero_ns, self.piece.from_ns), min(self.measured_until_ns, self.piece.until_ns)
         return add_up_stretches(self.piece, f"{name} outage", self.waits[name].outages_ns, *span_ns).longest_ns
 
     # The timeline's answers about deadlines, under the names that users' checks know.

@@ -210,11 +210,11 @@ class Waits:
         return self.served_ns[served_count - 1], self._planned_ns[index] if index < len(self.requests) else NEVER_NS
 
     def measure_fault_downtime(
-        self, beginning: Dated, end: Dated, aftermath_end_ns: int, silence_ns: Span | None = None
+        self, beginning: Dated, end: Dated, aftermath_end_ns: int, quiet_from_ns: int | None = None
     ) -> Duration | None:
         """The longest outage until the end of the fault's aftermath, with its error. None if nobody has asked.
 
-        silence_ns: no client wanted service then. It counts only if an outage follows, which may have begun in it.
+        quiet_from_ns: when the clients fell silent for its heal, if they did.
         """
         from_ns, until_ns = beginning.at_ns, max(beginning.at_ns, end.at_ns)
         downtime = self.measure_downtime(from_ns, until_ns, aftermath_end_ns)
@@ -231,8 +231,11 @@ class Waits:
         sure_return_ns = self._find_first_answer_ns(latest_end_ns) or self.find_return_ns(latest_end_ns)
         span_ns = beginning.earliest_ns, max(sure_return_ns, aftermath_end_ns)
         asked_ns = [span_ns]
+        # In a silence no client wanted service. It counts only if an outage follows, which may have begun in it.
+        silence_ns = None if quiet_from_ns is None else self.find_silence_ns(quiet_from_ns, end.latest_ns)
+        has_outage_in_silence = quiet_from_ns is not None
         if silence_ns and not self._is_down_at(silence_ns[1]):
-            asked_ns = subtract_spans(asked_ns, [silence_ns])
+            asked_ns, has_outage_in_silence = subtract_spans(asked_ns, [silence_ns]), False
         longest_ms = max((self._measure_longest_gap_ms(*part_ns) for part_ns in asked_ns), default=0.0)
 
         # A load may end with requests to boards that never serve, such as followers. If service had returned before,
@@ -240,7 +243,12 @@ class Waits:
         has_returned = self._find_first_answer_ns(latest_end_ns) is not None
         if downtime.is_unfinished and has_returned and self._is_last_outage_in_doubt():
             downtime = downtime._replace(is_unfinished=False)
-        return downtime.with_bounds(shortest_ms, longest_ms)
+        downtime = downtime.with_bounds(shortest_ms, longest_ms)
+
+        # A long silence makes the error larger than the time. That must not hide an outage which clients have met.
+        if has_outage_in_silence and downtime.error_ms >= downtime.ms and shortest_ms * 1e6 > RECENT_ANSWER_NS:
+            return downtime._replace(ms=shortest_ms, is_unfinished=True, error_ms=0.0)
+        return downtime
 
     def _is_down_at(self, at_ns: int) -> bool:
         """Whether the requests from then on met an outage before any of them was served."""

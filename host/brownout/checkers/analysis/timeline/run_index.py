@@ -83,6 +83,9 @@ class RunIndex:
         self.effective = self.proven - {record.id for record in history.faults if record.stage is FaultStage.UNPROVEN}
         self.zero_ns = campaign_start_ns(history)
         self.healed_ns, self.ended_ns = _heal_and_end_times(history)
+        self.further_ids = frozenset(entry["id"] for entry in self.plan.further_faults)
+        # The metrics of the whole run leave out its further round, which the campaign has not asked for.
+        self.measured_until_ns = min(self.ended_ns, self.manifest.further_from_ns or self.ended_ns)
         # Until then, the host decided what the boards received and when their time passed. 0 if it never did.
         self.led_until_ns = (self.manifest.steps["released_ns"] or self.ended_ns) if self.manifest.steps else 0
         self.absences = read_absences(history.manifest)
@@ -118,6 +121,9 @@ class RunIndex:
         for event in self.history.events:
             events_by_kind[event.kind].append(event)
         return events_by_kind
+
+    def is_before_further_round(self, at_ns: int) -> bool:
+        return self.manifest.further_from_ns is None or at_ns < self.manifest.further_from_ns
 
     def is_fault_in_piece(self, fault_id: str) -> bool:
         """A fault belongs to the piece in which it ends."""

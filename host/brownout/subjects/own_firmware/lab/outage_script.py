@@ -111,7 +111,7 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
 
         They may not get ready while another fault lasts. That one ends on time, unless a step belongs in it.
         """
-        for fault in list(self._unfinished.values()):
+        for fault in self.list_faults_in_place():
             turn, end_s = self._end_turns.get(fault.id), fault.end_s
             if turn is None or turn.is_set() or end_s > at_s + waited_s:
                 continue
