@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 import click
 
 from ..errors import RigError, UsageError
-from ..hardware.power_cycle import switch_on_afterwards
+from ..hardware.power_cycle import switch_on_afterwards, switch_on_or_say_so
 from .common import (
     NO_POWER_SWITCH_MESSAGE,
     TimeParamType,
@@ -87,11 +87,23 @@ def _run_power_actions(
             open_rig.power.reset(names)
         open_rig.wait_for_powered_ports(names)
         states = open_rig.power.state(names)
+        if actions == ("off", "on"):
+            states |= _undo_late_off(open_rig, states)
     print_result(
         as_json,
         {name: {"on": state.on, **state.evidence} for name, state in states.items()},
         (f"{name:12} {_format_state(state)}" for name, state in states.items()),
     )
+
+
+def _undo_late_off(open_rig: OpenRig, states: Mapping[str, PowerState]) -> Mapping[str, PowerState]:
+    """A slow plug may carry out a repeated "off" after the "on". Returns the new states of the boards behind those."""
+    names = [name for name, state in states.items() if state.evidence.get("switch") == "off"]
+    if not names:
+        return {}
+    switch_on_or_say_so(names, open_rig.switch_on)
+    open_rig.wait_for_powered_ports(names)
+    return open_rig.power.state(names)
 
 
 def _require_sound_outlets(open_rig: OpenRig, names: Sequence[str], actions: Sequence[str]) -> None:

@@ -21,13 +21,19 @@ def switch_on_afterwards(boards: Sequence[str], switch_on: Callable[[Sequence[st
         first_error = error
         raise
     finally:
-        try:
-            _switch_on_twice_if_needed(boards, switch_on)
-        except RigError as error:
-            message = f"{', '.join(boards)} may have stayed off: {error}"
-            if first_error is not None and str(first_error) != str(error):
-                message += f"; before that: {first_error}"
-            raise RigError(message, definite=False) from error
+        switch_on_or_say_so(boards, switch_on, first_error)
+
+
+def switch_on_or_say_so(
+    boards: Sequence[str], switch_on: Callable[[Sequence[str]], None], first_error: RigError | None = None
+) -> None:
+    try:
+        _switch_on_twice_if_needed(boards, switch_on)
+    except RigError as error:
+        message = f"{', '.join(boards)} may have stayed off: {error}"
+        if first_error is not None and str(first_error) != str(error):
+            message += f"; before that: {first_error}"
+        raise RigError(message, definite=False) from error
 
 
 def _switch_on_twice_if_needed(boards: Sequence[str], switch_on: Callable[[Sequence[str]], None]) -> None:

@@ -75,6 +75,8 @@ def run_cycle(
         requests.append(request)
         if trouble in ("error", "pause"):
             return (429 if trouble == "pause" else 400), ""
+        if trouble == "late off":
+            device.switch(outlet, False)
         text = imitation.answer(device, request)
         return {"error after the work": (400, ""), "unreadable": (200, unreadable_answer)}.get(trouble, (200, text))
 
@@ -162,6 +164,15 @@ def test_proxy_settings_and_curlrc_are_ignored(driver: str, tmp_path: Path, monk
             monkeypatch.setenv(name, str(value))
         cycle = run_cycle(tmp_path, driver, IMITATIONS[driver][0], 1)
     assert (cycle.result.returncode, proxied, cycle.device.orders) == (0, [], [(1, False), (1, True)])
+
+
+@pytest.mark.parametrize("driver", ["tasmota", "shelly", "usbrelay"])
+def test_off_that_is_carried_out_after_the_on_is_undone(driver: str, tmp_path: Path) -> None:
+    imitation = IMITATIONS[driver][0]
+    last_request = run_cycle(tmp_path, driver, imitation, 1).request_count - 1
+    cycle = run_cycle(tmp_path, driver, imitation, 1, {last_request: "late off"}.get)
+    assert cycle.device.orders[-2:] == [(1, False), (1, True)] and len(cycle.device.orders) == 4
+    assert (cycle.result.returncode, cycle.result.stdout.split()) == (0, ["b1", "on"])
 
 
 @pytest.mark.parametrize(("off_text", "on_text"), [("OFF", "ON"), ("Off", "On"), ("off", "on"), ("0", "1")])
