@@ -6,6 +6,7 @@ No progress is required while faults last, since a majority may be unreachable.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import cache
 
 from ..consistency.workloads import operation_definition
@@ -18,12 +19,14 @@ from .analysis.run.run import Run, implied_next_height
 from .analysis.service.waiting import find_served_try_ns, list_tries
 from .analysis.stats.interval_index import Span, duration_excluding_ns, subtract_spans
 from .analysis.timeline.board_lives import NEVER_NS
+from .dead_operations import list_undue_operations, report_dead_operations
 from .evidence import Findings, step
 
 WRONG = (
     "after the last fault, no operation succeeded within `progress_within_s` of the first attempt, or a voter did "
-    "not catch up. Operations on the gossip store do not count, since a board serves them alone. In `explore`, it "
-    "also fails on a [storm of messages](../reference/search.md#storms)"
+    "not catch up. Operations on the gossip store do not count, since a board serves them alone. Or one of your "
+    "operations [was not served again](../reference/rules.md#operations-that-die). In `explore`, it also fails on a "
+    "[storm of messages](../reference/search.md#storms)"
 )
 # a board answers these by itself, whatever happens to the others
 SINGLE_BOARD_OPERATIONS = (*GOSSIP_OPERATIONS, *LOCAL_READ_OPERATIONS)
@@ -34,6 +37,11 @@ def check(run: Run) -> Check:
     if storm := run.manifest.storm:
         _report_storm(storm, findings)
         return findings.check("")
+    warnings = report_dead_operations(run, findings)
+    return replace(_check_any_progress(run, findings), warnings=warnings)
+
+
+def _check_any_progress(run: Run, findings: Findings) -> Check:
     if run.lacks_quorum:
         return findings.not_tested("faults have taken so many voters for good that no progress is due")
     has_active_fault = any(outage.until_ns is None and not run.is_lasting(outage.fault) for outage in run.outages)
@@ -71,7 +79,9 @@ def _report_storm(storm: MessageStorm, findings: Findings) -> None:
 
 def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     """Checks that an operation that began after `since_ns` succeeded in time."""
-    ignored_operations = () if run.plan.workload.model else SINGLE_BOARD_OPERATIONS
+    ignored_operations = set(() if run.plan.workload.model else SINGLE_BOARD_OPERATIONS)
+    if run.manifest.operation_groups:
+        ignored_operations |= list_undue_operations(run)
     cluster_operations = [
         operation for operation in run.history.operations if operation.operation not in ignored_operations
     ]

@@ -4,8 +4,9 @@ Who is enough depends on what the protocol promises: a hub that reaches a majori
 pair, or all voters. The same voters must stay so for the whole bound, and have work to do. The bound does not count
 the time of a mishap, and goes on after it. A board counts only if it may vote and no fault affects it; a link only if
 no fault affects it in either direction. Progress is a decision of the log or, without a log, a client's operation that
-succeeds, and a write if writes are waiting. Voters must also catch up with each other (lagging.py). liveness.py checks
-the time after the campaign.
+succeeds, and a write if writes are waiting. Each group of a user's operations must make progress by itself, with what
+it says that it needs. Voters must also catch up with each other (lagging.py). liveness.py checks the time after the
+campaign.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from brownout_node.core import codec, schema
 from ..history.finding_kinds import FindingKind, Remedy
 from ..history.piece import STATE_PREFIX
 from ..history.types import Check, Operation, Outcome, Verdict
-from ..protocols.operations import LOG_OPERATIONS
+from ..protocols.operations import DATA_ANSWERS, LOG_OPERATIONS, NEEDS_ALL, NEEDS_NONE, OperationGroup
 from ..protocols.registry import HUB, MAJORITY
 from ..util.plurals import format_count, join_names
 from .analysis.run.run import Run
@@ -41,6 +42,7 @@ WRONG = (
 EMPTY_BATCH_ID = sha256(codec.pack(schema.BATCH, ([],))).digest()[:8].hex()
 MIN_REPORTED_STALL_NS = 1_000_000_000
 MAX_EVIDENCE_OPERATIONS = 4
+MIN_STALLED_REQUESTS = 3  # of a group, even if they went to every board
 MIN_STALLED_WRITES = 20  # fewer may all have gone to boards that leave writes to a leader
 
 
@@ -66,35 +68,42 @@ def check(run: Run) -> Check:
 
 
 class ProgressChecker:
-    def __init__(self, run: Run, counts_only_writes: bool = False) -> None:
+    """needs: by default what the protocol promises as a whole."""
+
+    def __init__(self, run: Run, counts_only_writes: bool = False, needs: str = "") -> None:
         self._run, self._counts_only_writes = run, counts_only_writes
-        self._needs = run.limits.progress_needs or MAJORITY  # in earlier releases
-        self._uses_log = run.has_log and any(entry.operation in LOG_OPERATIONS for entry in run.history.operations)
+        self._needs = needs or run.limits.progress_needs or MAJORITY  # in earlier releases
         self._has_takers = run.piece.add_up(f"{STATE_PREFIX}majority.has_takers", bool(run.takers), max)
-        self._quorums = QuorumTimeline(run, self._needs)
-        self._lasting_quorums = self._quorums
-        if run.stretches.across_standstills is not run.stretches:
-            self._lasting_quorums = QuorumTimeline(run, self._needs, across_standstills=True)
-        self._requests = sorted(self._find_requests(), key=lambda request: request.at_ns)
-        self._request_times_ns = [request.at_ns for request in self._requests]
-        self._stall_words = "nothing was decided for" if self._uses_log else "no operation succeeded for"
-        if counts_only_writes:
-            self._stall_words = "no write succeeded for"
+
+    @cached_property
+    def _quorums(self) -> QuorumTimeline:
+        return QuorumTimeline(self._run, self._needs)
+
+    @cached_property
+    def _lasting_quorums(self) -> QuorumTimeline:
+        if self._run.stretches.across_standstills is self._run.stretches:
+            return self._quorums
+        return QuorumTimeline(self._run, self._needs, across_standstills=True)
+
+    def judge_stalls(self, findings: Findings) -> int:
+        """Returns the number of those that only delays outside the boards excuse."""
+        return sum(
+            self._judge_stall(from_ns, until_ns, findings)
+            for from_ns, until_ns in self._find_stalls()
+            if until_ns - from_ns >= self._run.progress_ns
+        )
 
     def check(self) -> Check:
         run, findings = self._run, Findings("majority", self._run.piece)
-        unseen_count = sum(
-            self._judge_stall(from_ns, until_ns, findings)
-            for from_ns, until_ns in self._find_stalls()
-            if until_ns - from_ns >= run.progress_ns
-        )
+        group_checkers = () if self._counts_only_writes else _iter_group_checkers(run)
+        unseen_count = sum(checker.judge_stalls(findings) for checker in (*group_checkers, self))
         if run.has_log:
             report_lagging_voters(run, self._lasting_quorums, findings)
         if run.has_log and run.has_examination:
             report_missing_votes(run, self._quorums, findings)
         tested_count, unseen_fault_count = self._count_tested_faults()
         tested_count = findings.count("outages_of_a_minority_checked", tested_count)
-        downtime_ns = run.add_up_longest_downtime_ns(LOG)
+        downtime_ns = max(map(run.add_up_longest_downtime_ns, (LOG, *run.group_waits)))
         findings.metrics |= {
             "progress_needs": self._needs,
             "longest_stall_s": round(downtime_ns / 1e9, 3) if self._requests or downtime_ns else None,
@@ -118,7 +127,25 @@ class ProgressChecker:
     def _describe_span(self, from_ns: int, until_ns: int) -> str:
         return f"{(until_ns - from_ns) / 1e9:.1f} s, from {self._run.moment(from_ns)}"
 
+    @property
+    def _stall_words(self) -> str:
+        if self._counts_only_writes:
+            return "no write succeeded for"
+        return "nothing was decided for" if self._uses_log else "no operation succeeded for"
+
     # What was asked, and what was done.
+
+    @cached_property
+    def _uses_log(self) -> bool:
+        return self._run.has_log and any(entry.operation in LOG_OPERATIONS for entry in self._run.history.operations)
+
+    @cached_property
+    def _requests(self) -> list[Request]:
+        return sorted(self._find_requests(), key=lambda request: request.at_ns)
+
+    @cached_property
+    def _request_times_ns(self) -> list[int]:
+        return [request.at_ns for request in self._requests]
 
     @cached_property
     def _operations(self) -> list[Operation]:
@@ -126,7 +153,9 @@ class ProgressChecker:
         operations = self._run.history.operations
         if self._uses_log:
             return [operation for operation in operations if operation.operation in LOG_OPERATIONS]
-        ignored = () if self._run.plan.workload.model else SINGLE_BOARD_OPERATIONS
+        ignored = [] if self._run.plan.workload.model else list(SINGLE_BOARD_OPERATIONS)
+        for group in self._run.manifest.operation_groups:
+            ignored += group["operations"] if group["needs"] == NEEDS_ALL else ()
         operations = [operation for operation in operations if operation.operation not in ignored]
         return select_writes(self._run, operations) if self._counts_only_writes else operations
 
@@ -269,10 +298,11 @@ class ProgressChecker:
         returned_ns = max(run.date_end(outage).earliest_ns for outage in outages)
         if not returned_ns <= until_ns < returned_ns + run.progress_ns:
             return ""
-        return (
-            f"the boards worked again with {join_names(absent)} back; if they need not work without a board,"
-            ' set progress_needs = "all" in [checks]'
-        )
+        return f"the boards worked again with {join_names(absent)} back; {self._weaker_promise}"
+
+    @property
+    def _weaker_promise(self) -> str:
+        return 'if they need not work without a board, set progress_needs = "all" in [checks]'
 
     def _find_waiting(self, requests: Sequence[Request], start_ns: int, end_ns: int, until_ns: int) -> list[Request]:
         """The requests which show that a quorum had work to do from `start_ns` to `end_ns`, if any do."""
@@ -299,11 +329,14 @@ class ProgressChecker:
         requests = [one for one in requests if one.at_ns <= end_ns or one.operation.outcome is not Outcome.OK]
         if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < (start_ns + end_ns) // 2:
             return []
+        return requests if self._are_enough(requests, members, until_ns) else []
+
+    def _are_enough(self, requests: Sequence[Request], members: frozenset[str], until_ns: int) -> bool:
         if self._counts_only_writes and len(requests) < MIN_STALLED_WRITES:
-            return []
+            return False
         unanswered = (request for request in requests if not request.is_answered_by(until_ns))
         is_unanswered = any(not self._run.timeline.was_hindered(one.at_ns, one.at_ns, ()) for one in unanswered)
-        return requests if is_unanswered or {request.board for request in requests} == members else []
+        return is_unanswered or {request.board for request in requests} == members
 
     def _describe_quorum(self, members: frozenset[str]) -> str:
         names = ", ".join(board for board in self._run.voters if board in members)
@@ -342,3 +375,57 @@ class ProgressChecker:
         end_ns = start_ns + self._run.progress_ns
         members = self._quorums.members(start_ns, end_ns)
         return any(request.board in members for request in self._requests_between(start_ns, end_ns))
+
+
+class GroupProgressChecker(ProgressChecker):
+    """For one group of a user's operations. board: the one that has to serve them, if they need no other."""
+
+    def __init__(self, run: Run, group: OperationGroup, board: str = "") -> None:
+        super().__init__(run, needs=group["needs"])
+        self._group, self._board = group, board
+
+    @property
+    def _stall_words(self) -> str:
+        name = self._group["name"]
+        return f"{self._board} served no {name} for" if self._board else f"no {name} succeeded for"
+
+    @property
+    def _weaker_promise(self) -> str:
+        return f"if {self._group['name']} needs more boards, say so with `needs`"
+
+    @cached_property
+    def _uses_log(self) -> bool:
+        return False
+
+    @cached_property
+    def _operations(self) -> list[Operation]:
+        """Without those that got an answer about the data, which shows neither progress nor a stall."""
+        run, group = self._run, self._group
+        names = set(group["operations"]).intersection(run.manifest.watched_operations)
+        operations = [one for one in run.history.operations if one.operation in names]
+        operations = [one for one in operations if one.status == "mismatch" or one.status not in DATA_ANSWERS]
+        if self._board:
+            return [one for one in operations if (one.answered or one.board) == self._board]
+        return operations if group["needs"] else select_writes(run, operations) or operations
+
+    def _are_enough(self, requests: Sequence[Request], members: frozenset[str], until_ns: int) -> bool:
+        boards = {self._board} if self._board else members
+        has_asked_all = boards <= {request.board for request in requests} and len(requests) >= MIN_STALLED_REQUESTS
+        return has_asked_all and not self._was_answered(requests[0].at_ns, requests[-1].at_ns)
+
+    def _was_answered(self, from_ns: int, until_ns: int) -> bool:
+        """Whether a board gave an answer about the data in that time. It may have been the only one that could."""
+        return any(
+            one.status in DATA_ANSWERS and from_ns <= one.invoked_ns <= until_ns and self._board in ("", one.answered)
+            for one in self._run.history.operations
+            if one.operation in self._group["operations"]
+        )
+
+    def _describe_quorum(self, members: frozenset[str]) -> str:
+        return "it needs no other board, and was up" if self._board else super()._describe_quorum(members)
+
+
+def _iter_group_checkers(run: Run) -> Iterator[GroupProgressChecker]:
+    for group in run.manifest.operation_groups:
+        for board in run.voters if group["needs"] == NEEDS_NONE else [""]:
+            yield GroupProgressChecker(run, group, board)

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from functools import cache
 from itertools import permutations
 
+from ..protocols.operations import NEEDS_NONE
 from ..protocols.registry import ALL_VOTERS, HUB
 from .analysis.run.run import Run, implied_next_height
 from .analysis.stats.interval_index import IntervalIndex
@@ -21,7 +22,7 @@ Neighbours = Mapping[str, frozenset[str]]  # board -> itself, and those with whi
 
 
 class QuorumTimeline:
-    """needs: one of PROGRESS_NEEDS. across_standstills: a standstill of the surroundings does not end a quorum."""
+    """needs: one of PROGRESS_NEEDS, or NEEDS_NONE. across_standstills: a standstill of the rig ends no quorum."""
 
     def __init__(self, run: Run, needs: str, *, across_standstills: bool = False) -> None:
         self._run, self._needs = run, needs
@@ -90,6 +91,8 @@ class QuorumTimeline:
 
 def find_quorum_members(neighbours: Neighbours, weights: Mapping[str, int], needs: str) -> frozenset[str]:
     """The boards that belong to any quorum of this graph."""
+    if needs == NEEDS_NONE:
+        return frozenset(neighbours)
     total_weight = sum(weights.values())
     min_weight = total_weight if needs == ALL_VOTERS else total_weight // 2 + 1
 

@@ -270,6 +270,8 @@ def _describe_figures(document: VerdictDocument, layout: Layout, is_folded: bool
         return lines
     if summary := convergence.describe_convergence(metrics["overall"], with_divergence=not is_folded):
         lines += layout.wrap("spread     ", summary)
+    if kinds_text := convergence.describe_kind_spreads(metrics):
+        lines += layout.wrap(" " * 11, kinds_text)
     if outages_text := outage_text.describe_outages_without_fault(metrics):
         lines += layout.wrap("downtime   ", outages_text, "yellow")
     if convergence.has_many_faults(metrics["faults"]):
@@ -312,11 +314,22 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, has_r
 
 
 def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
-    """Leaves out the last columns until the table fits; the report has them all."""
-    lines = align_columns(rows)
-    if width is None or len(rows[0]) <= 2 or max(map(len, lines)) <= width:
-        return lines
-    return _fit_table([row[:-1] for row in rows], width)
+    """Leaves out the last columns until the table fits; the report has them all.
+
+    Those of the parts of a user's protocol, and the recovery that they have pushed out, go into a further table.
+    """
+    from ..measuring.metrics.fault_summary import RECOVERY, is_part_figure
+
+    header, count = rows[0], len(rows[0])
+    while width is not None and count > 2 and max(map(len, align_columns([row[:count] for row in rows]))) > width:
+        count -= 1
+    lines = align_columns([row[:count] for row in rows])
+    places = [
+        place for place in range(count, len(header)) if is_part_figure(header[place]) or header[place] == RECOVERY
+    ]
+    if places and any(map(is_part_figure, header)):
+        lines += _fit_table([[row[0], *(row[place] for place in places)] for row in rows], width)
+    return lines
 
 
 def _describe_own_metrics(checks: Sequence[CheckDocument], layout: Layout) -> list[Line]:

@@ -140,13 +140,13 @@ def _write_default_page(document: Mapping[str, Any], path: Path) -> str:
 def select_shown_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
     """What is worse than the limit or in doubt, then the main metrics, then other changes. They keep their order."""
     from ..measuring.comparing.limits import blocks_pass, is_beyond_limit, is_unchanged
-    from ..measuring.comparing.run_summary import MAIN_METRICS
+    from ..measuring.comparing.run_summary import list_main_metrics
     from ..measuring.comparing.servers_beside_log import SERVER_NOTE
     from ..output.report.comparison_text import is_worth_telling
 
     if all(map(is_unchanged, rows)):
         return []
-    main_names = groups.main_metrics or [*groups.own_metrics, *MAIN_METRICS]
+    main_names = groups.main_metrics or [*groups.own_metrics, *list_main_metrics(row["metric"] for row in rows)]
     main_rows = [row for name in main_names for row in rows if row["metric"] == name]
     if SERVER_NOTE in groups.notes:
         return main_rows[:MAX_ROWS]

@@ -55,9 +55,9 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
 def example(name: str, bug: str | None, folder: Path | None) -> int:
     """Create an example protocol or firmware.
 
-    NAME is `raft` (consensus, with known bugs to find), `trickle` (spreading a version), `averaging` (with metrics of
-    its own), `broadcast` (flooding and gossip), or `voter`, `election`, `age` or `majority` (published experiments,
-    each beside its formula). These come with campaigns.
+    NAME is `raft` (consensus, with known bugs to find), `doors` (gossip beside a vote), `trickle` (spreading a
+    version), `averaging` (with metrics of its own), `broadcast` (flooding and gossip), or `voter`, `election`, `age` or
+    `majority` (published experiments, each beside its formula). These come with campaigns.
 
     `firmware` is a copy of Brownout's own firmware, for you to change and to name with `--firmware`.
     """

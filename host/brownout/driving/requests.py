@@ -69,7 +69,9 @@ class Call:
     def _describe_outcome(self) -> str:
         if (reply := self._find_reply()) is None:
             return "no answer yet"
-        return reply.status if reply.value is None else f"{reply.status} {reply.value!r}"
+        text = reply.status if reply.value is None else f"{reply.status} {reply.value!r}"
+        ended = self._script.find_ended(self._index)
+        return f"{text}, sent {len(ended.tried)} times" if ended and len(ended.tried) > 1 else text
 
 
 class Load:

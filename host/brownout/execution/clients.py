@@ -15,6 +15,7 @@ Separate objects decide what is asked, and know only the loop:
     load/around_faults.py
                          requests during and after faults, which narrow down their downtime; load/fault_edges.py
                          and load/onset_pace.py say when they are dense
+    load/unserved.py     requests for the operations that were not served since the last fault
     load/earlier.py      the reads with which a resumed run begins
     load/closing.py      the final reads, and the requests of the closing examination
 """
@@ -43,6 +44,7 @@ from .load.requests import ATTEMPT_TIMEOUT_S, FINAL_READ_TIMEOUT_S, OperationLis
 from .load.scripted import ScriptedClients
 from .load.slots import ClientPool, ClientSlot
 from .load.source import RequestSource
+from .load.unserved import UnservedOperations
 from .load.wire import WireFormat
 from .request_gate import RequestGate
 
@@ -95,6 +97,7 @@ class Workload:
         self.operations = loop.operations
         self.scripted = ScriptedClients(loop)
         self.around_faults = AroundFaultClients(loop)
+        self.unserved = UnservedOperations(loop)
         self._closing = ClosingClients(loop)
         self.sources: list[RequestSource] = [
             self.scripted,
@@ -102,6 +105,7 @@ class Workload:
             RumourClients(loop),
             KeptKeyClients(loop),
             self.around_faults,
+            self.unserved,
         ]
         self.final_read_purpose = ""
         # Whether it is enough for the closing examination that one board serves this kind of operation.

@@ -21,16 +21,7 @@ def iter_closing_requests(plan: WorkloadPlan, boards: Sequence[str], seed: int) 
     Each kind of scripted operation takes its turn, and so do those without which boards may serve nobody.
     """
     random = Random(f"{seed} closing requests")
-    # A value that follows a form may have to be unique, and one that is generated now could repeat a listed one.
-    listed_forms = {entry.operation for entry in plan.operations if entry.value is not None}
-    # Each takes the key that has been left alone for longest, so that it hides no damage of the last faults.
-    last_uses_s = {entry.key: entry.at_s for entry in sorted(plan.operations, key=lambda entry: entry.at_s)}
-    keys_by_name = {
-        entry.operation: entry.key
-        for entry in sorted(plan.operations, key=lambda entry: -last_uses_s[entry.key])
-        if not (entry.operation in listed_forms and plan.operation_spec(entry.operation).form)
-        and not plan.operation_spec(entry.operation).after
-    }
+    keys_by_name = choose_closing_keys(plan)
     for spec in map(plan.operation_spec, plan.mix):
         if spec.mends:
             keys_by_name.setdefault(spec.name, spec.key(OperationContext(random, 0, 0, plan.keys, {})))
@@ -38,3 +29,17 @@ def iter_closing_requests(plan: WorkloadPlan, boards: Sequence[str], seed: int) 
     for name, key in cycle(sorted(keys_by_name.items())):
         yield PlannedOperation(pause_s, 0, name, key, boards=(random.choice(boards),))
         pause_s = min(MAX_PAUSE_S, PAUSE_GROWTH * pause_s)
+
+
+def choose_closing_keys(plan: WorkloadPlan) -> dict[str, str]:
+    """Each kind of scripted operation that can be requested once more -> the key for that."""
+    # A value that follows a form may have to be unique, and one that is generated now could repeat a listed one.
+    listed_forms = {entry.operation for entry in plan.operations if entry.value is not None}
+    # Each takes the key that has been left alone for longest, so that it hides no damage of the last faults.
+    last_uses_s = {entry.key: entry.at_s for entry in sorted(plan.operations, key=lambda entry: entry.at_s)}
+    return {
+        entry.operation: entry.key
+        for entry in sorted(plan.operations, key=lambda entry: -last_uses_s[entry.key])
+        if not (entry.operation in listed_forms and plan.operation_spec(entry.operation).form)
+        and not plan.operation_spec(entry.operation).after
+    }

@@ -23,6 +23,7 @@ from ..config.rig.file import Rig
 from ..consistency.protocols import ProtocolModels
 from ..consistency.protocols.model import Circumstances, list_answering_boards
 from ..consistency.workloads import MODELS
+from ..consistency.workloads.groups import group_operations, list_own_operations
 from ..contracts import Progress
 from ..errors import RigError
 from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, find_shared_limits, list_unmet_needs
@@ -50,6 +51,7 @@ from ..protocols.registry import (
 from ..subject_table import SubjectPart
 from .base_session import POLL_INTERVAL_S, BaseSession, SessionTestbed, WearingBoards
 from .clients import Workload
+from .closing_requests import choose_closing_keys
 from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
 from .examination import BoardRoles, ClosingExamination, describe_cluster, describe_deletion_test, is_examination_due
 from .faults.injector import FaultInjector
@@ -140,6 +142,7 @@ class RunSession(BaseSession):
         is_due = plan.subject.has_clients and is_examination_due(plan, self._cluster)
         self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
         self.manifest[EXAMINATION_KEY] |= describe_deletion_test(plan, self._cluster)
+        self._declare_own_operations()
         self._awaited_writes: set[str] = set()  # without an examination, one of these has to show progress
         if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
             names = {entry["operation"] for entry in plan.workload.get("operations", ())} or plan.workload["mix"]
@@ -147,6 +150,16 @@ class RunSession(BaseSession):
         self._serves_only_gossip = all(
             entry["operation"] in GOSSIP_OPERATIONS for entry in plan.workload.get("operations", ())
         )
+
+    def _declare_own_operations(self) -> None:
+        """Stores what a user's operations say about themselves, since a stored run is judged without their code."""
+        plan, load = self.plan, self.plan.workload
+        used_names = {entry["operation"] for entry in load.get("operations", ())}.union(load.get("mix", ()))
+        operations = list_own_operations(load.get("model"), plan.protocols, used_names)
+        if watched_names := [operation.name for operation in operations if not operation.may_stay_busy]:
+            self.manifest["watched_operations"] = watched_names
+        if groups := group_operations(operations):
+            self.manifest["operation_groups"] = groups
 
     def initial_manifest(self) -> dict[str, Any]:
         digest_protocols = ClientsPart.of(self.plan.subject).list_digest_protocols(self.plan.protocols)
@@ -309,7 +322,7 @@ class RunSession(BaseSession):
 
     def _prepare_measuring(self, injector: FaultInjector, workload: Workload) -> FaultInjector:
         """Lets clients ask around the faults, and fall silent for the quiet heals."""
-        injector.stage_listeners.append(workload.around_faults.on_fault_record)
+        injector.stage_listeners += workload.around_faults.on_fault_record, workload.unserved.on_fault_record
         if workload.plan.onset_per_s:
             injector.on_fault_coming = workload.around_faults.on_fault_coming
         coming_faults = {fault.id for fault in self.plan.faults}
@@ -347,11 +360,14 @@ class RunSession(BaseSession):
         # The schedule gets its whole aftermath first, so that the round changes none of its metrics.
         if injector.lasting:
             self._close_roster()
-        self.outlast_mishaps(self.wait_for_progress)
+        self.outlast_mishaps(self._wait_for_any_progress)
         if not self._has_progressed:
             return
         self.manifest.setdefault("further_from_ns", self.testbed.now_ns())
         self.record.write_manifest(self.manifest)
+        self.outlast_mishaps(self._wait_for_each_operation)
+        if self.workload.unserved.dead_names:
+            return
         wait_for_boards = partial(self._wait_for_boards, injector)
         run_further_round(self._iter_affordable(heals), injector, heal_watch, wait_for_boards)
         self.progress(FURTHER_ROUND, len(heals), len(heals))
@@ -416,6 +432,23 @@ class RunSession(BaseSession):
         self.record.append_operation_complete(operation)
 
     def wait_for_progress(self) -> None:
+        self._wait_for_any_progress()
+        self._wait_for_each_operation()
+
+    def _wait_for_each_operation(self) -> None:
+        """Asks for each of a user's operations that was not served since the last heal, unless a script rules."""
+        load, plan = self.workload.plan, self.plan
+        if plan.steps or not (load.until_served if load.operations else load.has_load):
+            return
+        keys = choose_closing_keys(load)
+        specs = map(self.workload.loop.operation_spec, self.manifest.get("watched_operations", ()))
+        due_specs = (spec for spec in specs if has_quorum(plan, self._survivors, spec.needs))
+        names = [spec.name for spec in due_specs if (spec.name in keys if load.operations else not spec.after)]
+        self.workload.unserved.ask(names, keys, float(plan.checks["progress_within_s"]) + DEADLINE_MARGIN_S)
+        while self.workload.unserved.is_asking:
+            self.testbed.clock.sleep(POLL_INTERVAL_S)
+
+    def _wait_for_any_progress(self) -> None:
         """Waits for progress after the last heal, for up to `progress_within_s`, then lets the load run on."""
         if "ended_early" in self.manifest and not (self.plan.faults or self.workload.plan.has_load):
             return  # there is nothing to recover from, and no client

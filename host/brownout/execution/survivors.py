@@ -14,6 +14,7 @@ from ..config.faults import kinds
 from ..config.faults.planned import PlannedFault, link_rules
 from ..history.types import Operation, Outcome
 from ..on_gateway.links.rules import expand_to_pairs
+from ..protocols.operations import NEEDS_NONE
 from ..protocols.registry import ALL_VOTERS
 
 # In the manifest, if faults last or boards have gone: the boards that are no survivors, and whether those are too few
@@ -42,14 +43,14 @@ def find_survivors(
     return tuple(name for name in names if name in survivors)
 
 
-def has_quorum(plan: Plan, boards: Collection[str]) -> bool:
-    """Whether the protocols promise progress with only these boards."""
-    needs, total_weight = plan.checks.get("progress_needs"), sum(board.weight for board in plan.boards)
+def has_quorum(plan: Plan, boards: Collection[str], needs: str = "") -> bool:
+    """Whether the protocols promise progress with only these boards. needs: what one operation says, if it does."""
+    needs, total_weight = needs or plan.checks.get("progress_needs", ""), sum(board.weight for board in plan.boards)
     weight = sum(board.weight for board in plan.boards if board.name in boards)
     if "byzantine" in plan.protocols:
         return 3 * weight > 2 * total_weight
     return bool(boards) and (
-        not needs or (weight == total_weight if needs == ALL_VOTERS else 2 * weight > total_weight)
+        needs in ("", NEEDS_NONE) or (weight == total_weight if needs == ALL_VOTERS else 2 * weight > total_weight)
     )
 
 

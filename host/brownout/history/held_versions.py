@@ -6,6 +6,7 @@ The boards agree once each running board has all that any of them had when a fau
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +17,7 @@ from .types import BoardEvent
 # The states in which a board can be behind. OWN is what a user's protocol says that it holds; DIGESTS is its hash.
 LOG, STORE, MIRROR, OWN, DIGESTS = "log", "store", "mirror", "own", "digests"
 HELD_KIND = "update_held"  # what `holds` of a user's protocol or program reports
+KIND_SEPARATOR = " :: "  # `holds` puts the kind of data and this before the key
 STORE_KINDS = ("written", "merged")
 MIRROR_WRITE_KINDS = ("incremented", "added", "assigned")
 MIRROR_VECTOR_KIND = "mirror_seen"
@@ -46,6 +48,12 @@ def read_next_height(event: BoardEvent, height_fields: HeightFields) -> int | No
 def read_held_version(event: BoardEvent) -> tuple[int, int]:
     """For an event of HELD_KIND."""
     return event.fields["version"], event.fields["writer"]
+
+
+def read_kind(key: str) -> str:
+    """The kind of data that a key of HELD_KIND names, as a word that can be part of a metric's name; or empty."""
+    kind, separator, _ = key.partition(KIND_SEPARATOR)
+    return re.sub(r"\W+", "_", kind).strip("_").lower() if separator else ""
 
 
 def read_store_version(fields: Mapping[str, Any], board_id: int) -> tuple[int, int]:

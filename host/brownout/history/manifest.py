@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Annotated, Any, NotRequired, TypedDict, get_type_hints
 
+from ..protocols.operations import OperationGroup
 from ..protocols.registry import DEFAULT_PROTOCOLS
 from .manifest_rules import Join, RunPhase
 from .types import History
@@ -150,7 +151,10 @@ class Manifest:
     digest_changes: Sequence[str] = ()  # the protocols whose boards report each change of their digest
     converging: Sequence[str] = ()  # the users' protocols that promise that all boards reach the same state
     runs_as_written: bool = False  # it lists its operations, and needs none after the last heal; earlier releases did
+    operation_groups: Sequence[OperationGroup] = ()  # of a user's operations, if any of them says what it needs
+    watched_operations: Sequence[str] = ()  # a user's operations that have to be served again after the last heal
     weather: Entries = field(default_factory=dict)  # the simulator's random loss and delay
+    sim: Entries = field(default_factory=dict)  # the times with which the simulator ran
     pace: str = ""  # says why the campaign was slowed down, if the boards' measured speed was the reason
 
     # The boards, once they are up.

@@ -52,6 +52,13 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
     slow_cases = note_slow_cases(run, figures.study_fault_rows)
     recoveries = piece.add_up("recoveries", [recovery.to_json() for recovery in time_recoveries(run)])
     other_outages = piece.add_up("outages without fault", figures.list_outages_without_fault())
+    spreads_by_kind = {
+        kind: summarise(
+            f"spread of {kind}",
+            (spread.all for spread in figures.spreads_by_kind.get(kind, ()) if piece.has(spread.update.at_ns)),
+        )
+        for kind in sorted(piece.add_up("kinds of data", set(figures.spreads_by_kind), or_))
+    }
     return {
         "decision_ms_on_the_proposers_clock": summarise("decision on the proposer", proposer_times),
         "decision_ms_until_all_voters": summarise("decision on all voters", figures.decision_spreads()),
@@ -68,6 +75,7 @@ def compute_metrics(history: History, figures: RunFigures | None = None) -> dict
             **{name: count for name, count in everybody.items() if name == "uncertain"},
         },
         "overall": figures.overall if piece.is_whole else {"spread_ms": everybody, **add_up_overall(figures)},
+        **({"spread_ms_by_kind": spreads_by_kind} if spreads_by_kind else {}),
         "faults": fault_rows if piece.is_last else [],
         **({"slow_cases": slow_cases} if has_many_faults(fault_rows) and piece.is_last else {}),
         **({"outages_without_fault": other_outages} if other_outages else {}),

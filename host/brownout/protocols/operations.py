@@ -8,13 +8,26 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, fields
+from typing import Any, TypedDict
+
+from ..errors import UsageError
+from ..util.toml_reader import spelling_hint
 
 LOG_OPERATIONS = ("put", "get", "cas")
 GOSSIP_OPERATIONS = ("write", "delete")  # generated as rumours, at their own rate
 LOCAL_READ_OPERATIONS = ("read",)  # a read of one board's local state, which shows no progress
 GOSSIP_KEY_COUNT = 8
+NEEDS = NEEDS_NONE, NEEDS_MAJORITY, NEEDS_ALL = ("none", "majority", "all")  # which other boards an answer takes
+DATA_ANSWERS = ("mismatch", "full", "refused")  # they say something about the data, and nothing about an outage
+
+
+class OperationGroup(TypedDict):
+    """The operations that need the same. needs: one of NEEDS, or empty for those that do not say."""
+
+    name: str
+    needs: str
+    operations: list[str]
 
 
 @dataclass(frozen=True)
@@ -73,6 +86,7 @@ class ClientOperation:
     learns: returns what a client stores in `last_seen` once the operation has succeeded.
     after: the operation that a client does instead, until `last_seen` has an entry under that name.
     begins: given the operations so far, returns the values of the first closing reads; `further` only continues them.
+    needs: one of NEEDS, or empty. may_stay_busy: it is normal that no board serves it for long.
     """
 
     name: str
@@ -94,6 +108,8 @@ class ClientOperation:
     learns: Callable[[Any], Mapping[str, str]] | None = None
     after: str = ""
     begins: Callable[[Any], Sequence[str | None]] = lambda _operations: (None,)
+    needs: str = ""
+    may_stay_busy: bool = False
 
     @property
     def is_write(self) -> bool:
@@ -154,14 +170,29 @@ GENERATORS: Mapping[str, Callable[..., Any]] = {
 }
 
 
-def parse_operation_definition(name: str, description: Mapping[str, Any]) -> ClientOperation:
-    """Builds a ClientOperation from its description in a protocol's file, which names its generators as strings."""
+def parse_operation_definition(name: str, description: Mapping[str, Any], *, is_users: bool) -> ClientOperation:
+    """Builds a ClientOperation from its description in a protocol's file, which names its generators as strings.
+
+    is_users: the shipped protocols recognise a repeated request, but a user's code may carry it out twice.
+    """
     generators = {
         argument: GENERATORS[description[argument]]
         for argument in ("key", "value", "expected")
         if description.get(argument)
     }
-    return ClientOperation(name, **{**description, **generators})
+    defaults = {"again": bool(description.get("means"))} if is_users else {}
+    return ClientOperation(name, **{**defaults, **description, **generators})
+
+
+def check_description(location: str, name: str, description: Mapping[str, Any]) -> None:
+    """Raises UsageError if the description has an unknown key, or needs something unknown."""
+    keys = [field.name for field in fields(ClientOperation)][1:]
+    for key in (key for key in description if key not in keys):
+        raise UsageError(f"{location}: OPERATIONS: {name}: unknown key {key!r}{spelling_hint(str(key), keys)}")
+    if description.get("needs", NEEDS_NONE) not in NEEDS:
+        raise UsageError(
+            f"{location}: OPERATIONS: {name}: needs: {description['needs']!r}; allowed: {', '.join(map(repr, NEEDS))}"
+        )
 
 
 DEFAULT_OPERATIONS = (

@@ -211,18 +211,17 @@ def _register_protocol(name: str, module: ModuleType, file: str | None = None, s
         raise UsageError(f"{location}: VOTES: assign it only once, as a literal; it is parsed, not executed")
     events = {row[1]: row[2] for row in (*EVENTS.values(), *getattr(module, "EVENTS", ()))}
     votes.validate_row_references(location, properties.get("votes", ()), events)
+    descriptions = {row[1]: row[2] for row in host_tables.get("OPERATIONS", (0, ()))[1] if len(row) > 2}
+    for operation, description in descriptions.items():
+        operations.check_description(location, operation, description)
     _register_rows(location, module)
     codec.learn(module)
     unknown_operations = [number for number in module.PROTOCOL.operations if number not in OPERATIONS]
     if unknown_operations:
         raise UsageError(f"{location}: operation {unknown_operations[0]} has no row; add it to OPERATIONS")
-    _client_operations.update(
-        {
-            row[1]: operations.parse_operation_definition(*row[1:])
-            for row in host_tables.get("OPERATIONS", (0, ()))[1]
-            if len(row) > 2
-        }
-    )
+    for operation, description in descriptions.items():
+        definition = operations.parse_operation_definition(operation, description, is_users=source is not None)
+        _client_operations[operation] = definition
     protocol = PROTOCOLS[name] = ProtocolInfo(
         name,
         tuple(OPERATIONS[number] for number in module.PROTOCOL.operations),

@@ -25,7 +25,7 @@ SETTINGS = {
     " ranges reroute_within_s progress_needs unexplained_at_most allow_idle_faults allow_degradation",
     "workload": "clients operations_per_s keys mix rumours_per_s deletes operation_timeout_s odd long_values full_s ebb"
     " spare_clients quiet_s is_brief until_served around_faults_per_s onset_per_s quiet_heals further_round",
-    "program": "run folder speaks latency_ms topology operations store_bytes only_leader_answers",
+    "program": "run folder speaks latency_ms topology operations store_bytes only_leader_answers declare",
     "server": "start client starts_within_s folder refusal session setup leader",
     "under_test": "works every_s back_within_s attempts_per_s saving starts restarts program files certificate key"
     " heap_kib own_networks calls_every_s"

@@ -21,6 +21,7 @@ from ...util import resources
 from ...util.toml_keys import TableKeys
 from ...util.toml_reader import TomlTable, parse_quantity
 from ..rig.file import Rig
+from ..rig.sim_timing import list_pace_times
 from .board_settings import TIMING_KEYS
 from .fault_spec import FAULT_KEYS, keys_of_kind
 from .file import Campaign, list_campaign_tables
@@ -59,7 +60,8 @@ def list_ineffective_settings(
     if campaign.timing:
         warnings += _describe_board_settings(campaign, package)
     for name in PlanPart.of(campaign.subject).unused_sim_keys:
-        if name in campaign.sim or (rig is not None and name in rig.sim_times):
+        times = {**(rig.sim_times if rig else {}), **campaign.sim}
+        if name in times and times[name] != list_pace_times(times.get("pace_of", "")).get(name):
             warnings.append(f"sim.{name} has no effect, since it holds only for protocols and programs")
     warnings += _describe_own_protocols(campaign.protocols)
     if lacks_observations(campaign):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from ...consistency.workloads.groups import group_operations, list_own_operations
 from ...protocols.registry import promised_progress
 from ...util.toml_writer import format_inline_tables, format_table
 from ..faults.kinds import FOR_GOOD, KINDS
@@ -101,6 +102,9 @@ def _list_defaults(campaign: Campaign) -> dict[str, Any]:
     defaults["progress_needs"] = promised_progress(campaign.protocols)
     if campaign.workload.around_faults_per_s:
         del defaults["onset_per_s"]
+    load = campaign.workload
+    if load.has_random_load and group_operations(list_own_operations(load.model, campaign.protocols, load.mix)):
+        del defaults["around_faults_per_s"]
     defaults["quiet_heals"] = None if campaign.workload.has_random_load else 0.0
     defaults["further_round"] = False  # a random load names its `quiet_heals`
     if "work" in campaign.protocols:

@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from ...consistency import workloads
+from ...consistency.workloads.groups import group_operations, list_own_operations
 from ...errors import UsageError
 from ...protocols.operations import ClientOperation
 from ...protocols.programs.protocol import PROGRAM
@@ -38,6 +39,7 @@ AFTERMATH_S = 5.0  # an outage that begins this soon after a fault has ended bel
 # The probes are dense from ONSET_LEAD_S before a fault acts or ends, until ONSET_S after it. On a slow rig that is few
 # requests, and a dead board's turn to propose may not have come. So they also go on until so many have been answered.
 ONSET_LEAD_S, ONSET_S, ONSET_ANSWER_COUNT = 0.05, 0.3, 7
+GROUP_PROBES_PER_S = 5.0  # a group's share of the load is mostly too small to show its downtime
 USUAL_ONSET_PER_S = 50.0
 USUAL_QUIET_HEALS = 0.75
 IDLE_POLL_FACTOR = 8  # times `fetch_period_ms`; see firmware/brownout_node/core/catchup.py
@@ -136,7 +138,8 @@ class WorkloadPlan:
     deletes: float = declare(SHARE, "the share of the gossip updates that delete a key", 0.2, needs=RUMOURS)
     around_faults_per_s: float = declare(number_in(0, 100),
         "the least rate of requests to the log and to the gossip store around a fault, which [bounds a downtime's "
-        "error](workloads.md#requests-around-faults)", 0.0, stretch=LOAD)
+        "error](workloads.md#requests-around-faults). If your operations say what they need, it holds for each group "
+        "of them, and the default is 5", 0.0, stretch=LOAD)
     onset_per_s: float = declare(number_in(0, 200),
         "the highest rate of the requests that [measure the onset downtime](workloads.md#requests-around-faults). "
         "With `around_faults_per_s`, the default is 50", 0.0, stretch=LOAD)
@@ -267,15 +270,18 @@ def read_workload(
     values = keys.read(table, consistency=TEXT.read_by(_read_consistency_level, model=model), **types)
     # The campaign in a run's folder names every key. If it lacks a newer one, its run did without that.
     is_saved = all(name in table for name in KEYS_OF_SAVED_CAMPAIGNS)
-    if values["around_faults_per_s"] and "onset_per_s" not in table and not is_saved:
-        values["onset_per_s"] = USUAL_ONSET_PER_S
     mix = _read_operation_mix(values["mix"], model, protocols) if "mix" in table else None
     # A program does not declare its operations. Without clients, nothing suggests that it has any.
     is_idle = not (operations or model or (values["clients"] and values["operations_per_s"]))
     usual_mix = {} if is_idle and PROGRAM in protocols else workloads.default_mix(model, protocols)
     values |= {"mix": mix or usual_mix, **dict.fromkeys(types, 0.0)}
-    workload = WorkloadPlan(**values, operations=operations, loads=loads)
     keeps_trace = is_saved or any(name in document for name in TABLES_OF_SHRUNK_CAMPAIGNS)
+    has_groups = group_operations(list_own_operations(model, protocols, values["mix"]))
+    if has_groups and "around_faults_per_s" not in table and not (keeps_trace or operations or loads or is_idle):
+        values["around_faults_per_s"] = GROUP_PROBES_PER_S
+    if values["around_faults_per_s"] and "onset_per_s" not in table and not is_saved:
+        values["onset_per_s"] = USUAL_ONSET_PER_S
+    workload = WorkloadPlan(**values, operations=operations, loads=loads)
     if not workload.has_random_load:
         return replace(workload, quiet_heals=0.0, further_round=False)
     if keeps_trace and "quiet_heals" not in table:

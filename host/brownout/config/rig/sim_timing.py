@@ -9,6 +9,7 @@ from typing import Any, Self
 from ...util.toml_keys import RIG_FILE, TableKeys, declare, integer_in, interval_in, keys_of, number_in, one_of
 from ...util.toml_reader import TomlTable
 from .boards import MAX_SIMULATED_BOARDS
+from .paces import PACES
 
 LATENCY_DISTRIBUTIONS = ("constant", "uniform", "exponential")
 MAX_MS = 60_000
@@ -25,6 +26,9 @@ class SimSettings:
     # fmt: off
     most_boards: int = declare(integer_in(1, MAX_SIMULATED_BOARDS),
         "the most boards that a campaign may ask for", MAX_SIMULATED_BOARDS)
+    pace_of: str = declare(one_of(PACES),
+        "a board whose times to boot, join and write replace the defaults of `boot_ms`, `connect_ms`, `program_ms` and"
+        " `erase_ms`", "")
     latency: str = declare(one_of(LATENCY_DISTRIBUTIONS),
         "the distribution of the latency between a board and the broker", "uniform")
     latency_ms: tuple[float, float] = declare(interval_in(0, MAX_MS).read_by(_read_latency),
@@ -55,9 +59,15 @@ class SimSettings:
 
 SIM_KEYS = TableKeys(RIG_FILE, "[sim]",
     "Simulated boards. A campaign may have this table too, without `most_boards`. A MicroPython project uses only"
-    " `latency`, `latency_ms`, `boot_ms` and `switch_ms`.", keys_of(SimSettings))  # fmt: skip
+    " `latency`, `latency_ms`, `boot_ms`, which `pace_of` sets too, and `switch_ms`.",
+    keys_of(SimSettings))  # fmt: skip
 
 
 def read_sim_timing(table: TomlTable) -> dict[str, Any]:
-    """Returns the keys that a campaign's [sim] has."""
-    return {name: value for name, value in SIM_KEYS.without("most_boards").read(table).items() if name in table}
+    """Returns the keys that a campaign's [sim] has, and the times of its `pace_of`."""
+    times = {name: value for name, value in SIM_KEYS.without("most_boards").read(table).items() if name in table}
+    return list_pace_times(times.get("pace_of", "")) | times
+
+
+def list_pace_times(pace: str) -> dict[str, Any]:
+    return PACES[pace].to_sim_times() if pace else {}

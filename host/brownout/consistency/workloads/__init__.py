@@ -40,16 +40,16 @@ def operation_definition(model: str | None, name: str, protocols: Iterable[str] 
     protocols: the boards' protocols. Pass them if it matters whether the request may be retried; see ClientOperation.
     """
     definitions = MODELS[model].operations if model else ()
-    definition = next((definition for definition in definitions if definition.name == name), None)
-    if definition is None:
-        return registry.operation_definition(name)
-    protocol_definition = (
-        registry.operation_definition(_protocol_operation_name(name, protocols)) if protocols else definition
-    )
+    definition = next((one for one in definitions if one.name == name), None) or registry.operation_definition(name)
+    if not protocols:
+        return definition
+    protocol_definition = registry.operation_definition(_protocol_operation_name(name, protocols))
     return replace(
         definition,
         again=definition.again and protocol_definition.again,
         elsewhere=definition.elsewhere and protocol_definition.elsewhere,
+        needs=protocol_definition.needs,
+        may_stay_busy=protocol_definition.may_stay_busy,
     )
 
 

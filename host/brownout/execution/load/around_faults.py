@@ -56,9 +56,10 @@ class WatchedFault:
 
 
 class AroundFaultClients(RequestSource):
-    """The source of `around_faults_per_s` and `onset_per_s`: one client for the log, and one for the gossip store.
+    """The source of `around_faults_per_s` and `onset_per_s`: one client for each class of operations.
 
-    Only the first of them asks densely.
+    The classes are the log, each group of a user's operations, and the gossip store, which gets dense probes only if
+    it is alone.
     """
 
     def __init__(self, loop: RequestLoop) -> None:
@@ -70,23 +71,35 @@ class AroundFaultClients(RequestSource):
         loop, plan = self._loop, self._loop.plan
         if not (plan.around_faults_per_s or plan.onset_per_s) or plan.operations:
             return
-        if name := self._choose_log_operation():
-            self._clients.append(FaultClient(loop, name, plan.onset_per_s))
+        probes = self._choose_probes() if plan.operations_per_s else {}
+        for name, alike_names in probes.items():
+            self._clients.append(FaultClient(loop, name, alike_names, plan.onset_per_s / len(probes)))
             if plan.around_faults_per_s and not plan.full_s:  # after that, the pauses are part of the test
                 self._clients[-1].end_pauses(max(MIN_PAUSE_S, 1 / plan.operations_per_s))
         if plan.rumours_per_s and can_read_store(loop) and (plan.around_faults_per_s or not self._clients):
-            self._clients.append(FaultClient(loop, "read", 0.0 if self._clients else plan.onset_per_s))
+            self._clients.append(
+                FaultClient(loop, "read", STORE_OPERATIONS, 0.0 if self._clients else plan.onset_per_s)
+            )
 
-    def _choose_log_operation(self) -> str | None:
-        """The built-in log decides even a `get`. Other protocols may answer reads alone, so they get a write."""
-        loop = self._loop
-        names = [name for name in loop.plan.mix if name not in STORE_OPERATIONS]
-        if not loop.plan.operations_per_s:
-            return None
-        if "vote" in loop.protocols and set(names) & set(LOG_OPERATIONS):
-            return "get"
-        writes = (name for name in names if loop.operation_spec(name).is_write and not loop.operation_spec(name).after)
-        return next(writes, None)
+    def _choose_probes(self) -> dict[str, Collection[str]]:
+        """Each operation with which to probe -> those whose answers show the same.
+
+        The built-in log decides even a `get`. Other protocols may answer reads alone, so they get a write.
+        """
+        loop, probes = self._loop, dict[str, Collection[str]]()
+        specs = {name: loop.operation_spec(name) for name in loop.plan.mix if not loop.operation_spec(name).after}
+        writes = [name for name, spec in specs.items() if spec.is_write and name not in STORE_OPERATIONS]
+        if "vote" in loop.protocols and specs.keys() & LOG_OPERATIONS:
+            probes["get"] = LOG_OPERATIONS
+        elif writes and not loop.groups:
+            probes[writes[0]] = ("put", "cas", writes[0])
+        for group in loop.groups:
+            names = [name for name in group["operations"] if name in specs]
+            # Of operations that do not say what they need, a read may need less than a write.
+            names = names if group["needs"] else [name for name in names if name in writes] or names
+            if names:
+                probes[min(names, key=lambda name: (name not in writes, specs[name].is_read))] = names
+        return probes
 
     def on_fault_record(self, fault: PlannedFault, record: FaultRecord) -> None:
         """May be called from any task."""
@@ -116,14 +129,15 @@ class AroundFaultClients(RequestSource):
 class FaultClient:
     """Repeats one operation whenever a period has passed without a probe, and without a request that was served.
 
+    alike_names: the operations whose answers are as good as one to a probe.
     onset_per_s: its greatest rate at the edges of faults; 0 if it asks no more often there.
     """
 
-    def __init__(self, loop: RequestLoop, operation: str, onset_per_s: float) -> None:
+    def __init__(self, loop: RequestLoop, operation: str, alike_names: Collection[str], onset_per_s: float) -> None:
         self._loop = loop
-        self._operation = operation
-        self._is_for_store = operation in STORE_OPERATIONS
-        self._is_for_log = operation == "get"
+        self._operation, self._alike_names = operation, alike_names
+        self._is_for_store = alike_names == STORE_OPERATIONS
+        self._is_for_log = alike_names == LOG_OPERATIONS
         self._is_around_faults = bool(loop.plan.around_faults_per_s)  # otherwise it asks only at their edges
         self._sparse_period_s = 1 / loop.plan.around_faults_per_s if self._is_around_faults else SPARSE_PERIOD_S
         self._pace = OnsetPace(onset_per_s, loop.pool.seed) if onset_per_s else None
@@ -191,11 +205,7 @@ class FaultClient:
     # What the requests of all clients show.
 
     def _is_alike(self, pending: PendingOperation) -> bool:
-        """Whether an answer to that request is as good as one to a probe."""
-        name = pending.operation.operation
-        if pending.operation.purpose or (name == "get" and not self._is_for_log):
-            return False
-        return name == self._operation or name in (STORE_OPERATIONS if self._is_for_store else LOG_OPERATIONS)
+        return not pending.operation.purpose and pending.operation.operation in self._alike_names
 
     def _on_operation_start(self, pending: PendingOperation) -> None:
         if not self._is_asking and self._is_alike(pending):

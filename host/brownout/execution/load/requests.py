@@ -15,6 +15,7 @@ from functools import cache, partial
 
 from ...config.campaign.workload import WorkloadPlan
 from ...consistency.workloads import operation_definition
+from ...consistency.workloads.groups import group_operations, list_own_operations
 from ...hardware.transport.mqtt import BrokerConnection, Connector
 from ...history.types import Operation, Outcome
 from ...protocols.operations import LOG_OPERATIONS
@@ -93,6 +94,7 @@ class RequestLoop:
         self.silent_boards = SilentBoards(attempt_timeout_s)
         self.ignored_requests = IgnoredRequests(self.protocols)
         self.operation_spec = cache(lambda name: operation_definition(plan.model, name, self.protocols))
+        self.groups = group_operations(list_own_operations(plan.model, self.protocols, plan.mix))
         self.connection: BrokerConnection | None = None
         self.operations: list[Operation] = []  # in order of invocation; owned by the task until `drain` returns
         self.on_invoke: OperationListener | None = None  # is called before an operation is sent
@@ -160,11 +162,13 @@ class RequestLoop:
 
     # Sending.
 
-    def generate_request(self, slot: ClientSlot, name: str, key_count: int | None = None) -> RequestFields:
+    def generate_request(
+        self, slot: ClientSlot, name: str, key_count: int | None = None, key: str | None = None
+    ) -> RequestFields:
         """An ordinary request of that kind, as this client's next. key_count: instead of the workload's `keys`."""
         spec = self.operation_spec(name)
         context = self.pool.describe_next_operation(slot, name, key_count or self.plan.keys)
-        key = spec.key(context)
+        key = key or spec.key(context)
         value = None if spec.value is None else spec.value(context, key)
         expected = None if spec.expected is None else spec.expected(context, key)
         return name, key, value, expected

@@ -33,6 +33,9 @@ class Agreement(Protocol):
     def shows_updates(self) -> bool:
         """Whether they show single updates. Otherwise they are seen to agree only while no write is on its way."""
 
+    def has_kinds(self) -> bool:
+        """Whether they name kinds of data."""
+
     def is_promised(self, state: str) -> bool:
         """Whether all boards have to catch up in that state."""
 
@@ -142,6 +145,10 @@ class ReportedAgreement:
     def shows_updates(self) -> bool:
         with self._lock:
             return any(any(state.versions.values()) for state in self._states.values())
+
+    def has_kinds(self) -> bool:
+        with self._lock:
+            return any(held_versions.read_kind(key) for held in self._states[OWN].versions.values() for key in held)
 
     def is_promised(self, state: str) -> bool:
         return state != OWN or bool(self._digest_protocols)

@@ -1,4 +1,4 @@
-"""Our own writes around a heal, one for each store.
+"""Our own writes around a heal, one for each store, or for each operation if a user's protocol has several parts.
 
 The last write comes before the heal, so that the boards which the fault holds fall behind. Under load, further writes
 come after it. They meet those boards first, and then keep all boards busy, however light the campaign's load is.
@@ -57,10 +57,10 @@ def _find_cut_senders(fault: PlannedFault, boards: Sequence[str]) -> set[str]:
 
 
 class HealWrites:
-    """Its methods run in the clients' task."""
+    """Its methods run in the clients' task. has_kinds: tells whether the boards report kinds of data."""
 
-    def __init__(self, loop: RequestLoop) -> None:
-        self._loop = loop
+    def __init__(self, loop: RequestLoop, has_kinds: Callable[[], bool]) -> None:
+        self._loop, self._has_kinds = loop, has_kinds
         self._slots: dict[str, ClientSlot] = {}  # by operation
 
     def write_once(self, boards: Sequence[str], until_s: float) -> None:
@@ -81,7 +81,9 @@ class HealWrites:
         changes = [name for name, spec in specs.items() if not (spec.is_read or spec.after)]
         # A write that has a value and no condition is the surest to change something.
         changes.sort(key=lambda name: (not specs[name].is_write, specs[name].expected is not None))
-        return names + changes[:1] if plan.clients and plan.operations_per_s else names
+        # Nothing says which operation changes which kind of data, so each takes its turn.
+        changes = changes if loop.groups or self._has_kinds() else changes[:1]
+        return names + changes if plan.clients and plan.operations_per_s else names
 
     def _ask_until_accepted(self, name: str, boards: list[str], until_s: float) -> None:
         loop = self._loop

@@ -75,7 +75,7 @@ class HealWatch:
         self._loop, self._injector, self.agreement = loop, injector, agreement
         self._limit_ns = round(limit_s * 1e9)
         self._list_survivors, self.missed_heals = list_survivors, missed_heals
-        self._writes = HealWrites(loop)
+        self._writes = HealWrites(loop, agreement.has_kinds)
         self._expected: dict[str, AwaitedHeal] = {}  # by fault
         self._applied_faults: dict[str, PlannedFault] = {}  # those of them that have acted, with their real boards
         self._current: AwaitedHeal | None = None

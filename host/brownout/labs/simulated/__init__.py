@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from ...config.rig.file import LabConfig, Rig
-from ...config.rig.sim_timing import SIM_KEYS, SimSettings
+from ...config.rig.sim_timing import SIM_KEYS, SimSettings, list_pace_times
 from ...errors import UsageError
 from ...util.toml_reader import TomlTable
 
@@ -28,7 +28,8 @@ class SimSpec(SimSettings, LabConfig):
 
     @classmethod
     def read(cls, document: TomlTable, rig: Rig) -> Rig:
-        return replace(rig, place=cls(**SIM_KEYS.read(document.get_table("sim"))))
+        spec = cls(**SIM_KEYS.read(document.get_table("sim")))
+        return replace(rig, place=spec.resolve({}, **list_pace_times(spec.pace_of)))
 
 
 def require_sim_spec(rig: Rig, error_hint: str, *, allow_chips: bool = False) -> SimSpec:

@@ -19,7 +19,7 @@ from ...history.runs import firmware_digests, firmware_name, list_run_folders
 from ...history.stored_study import StoredStudy, open_study
 from ...history.study_folder import FAILED, FIRMWARE, is_study_folder
 from ...util.toml_reader import spelling_hint
-from ..metrics.metric_table import list_kind_metrics, metric_label, name_statistic
+from ..metrics.metric_table import metric_label, name_statistic, split_kind_metric
 from .run_setups import Difference, Setup, have_like_heals, list_differences
 from .samples import Samples
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
@@ -101,7 +101,7 @@ def select_metrics(groups: Groups, names: Sequence[str]) -> Groups:
         problem = f"--metric: no run has {name!r}{spelling_hint(name, known)}; allowed: {', '.join(known)}"
         raise UsageError("\n".join([problem, *groups.notes]))
     selected = {*names, *map(name_statistic, names)}
-    selected |= {name for name, (metric, _kind) in list_kind_metrics().items() if metric in names}
+    selected |= {name for name in known if (divided := split_kind_metric(name)) and divided[0] in names}
 
     def select(trial: Trial) -> Trial:
         figures = {key: figure for key, figure in trial.figures.items() if key[1] in selected}

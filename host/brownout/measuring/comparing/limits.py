@@ -19,8 +19,8 @@ from ..metrics.metric_table import (
     NEGLIGIBLE_CHANGES,
     RUN,
     Metric,
-    list_kind_metrics,
     name_statistic,
+    split_kind_metric,
 )
 from .groups import Groups
 
@@ -101,7 +101,7 @@ def _choose_doubted_ratio(row: Mapping[str, Any], metric: Metric) -> float:
 
     # One of the dozens of rows for single kinds of fault is often half as bad again by luck. Its faults also count in
     # the row of all kinds.
-    could_be_luck = row["metric"] in list_kind_metrics() and _bound_worsening(row)[0] <= 0
+    could_be_luck = split_kind_metric(row["metric"]) is not None and _bound_worsening(row)[0] <= 0
     return DOUBLED_RATIO if could_be_luck else STRIKING_RATIO
 
 

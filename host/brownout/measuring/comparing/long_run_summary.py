@@ -18,7 +18,7 @@ from ...history.integrity import VERDICT
 from ..degradation.costs import summarise_costs
 from ..metrics.fault_summary import set_aside_loaded_heals
 from ..metrics.kind_metrics import summarise_faults
-from ..metrics.metric_table import TAIL_PERCENTILES
+from ..metrics.metric_table import TAIL_PERCENTILES, name_kind_spread
 from .run_summary import round_figure, summarise_overall
 
 MEMORY_FACTOR = 2  # the analysis also holds an index of the messages, and tables of the events
@@ -35,6 +35,8 @@ def summarise_long_run(folder: Path, fits: Callable[[int], bool] = fits_in_memor
 def summarise_verdict(metrics: Mapping[str, Any]) -> dict[str, Figure]:
     figures = summarise_overall(metrics["overall"])
     summaries = {f"operation_{name}": summary for name, summary in metrics["operation_ms"].items()}
+    for kind, summary in metrics.get("spread_ms_by_kind", {}).items():
+        summaries[name_kind_spread(kind).removesuffix("_ms")] = summary
     for stem, summary in (summaries | {"spread": metrics["overall"]["spread_ms"]}).items():
         figures[f"{stem}_ms"] = _pick_statistic(summary, "p50")
         figures |= {f"{stem}_p{rank}_ms": _pick_statistic(summary, f"p{rank}") for rank in TAIL_PERCENTILES}

@@ -26,11 +26,12 @@ from ..degradation.costs import measure_costs, summarise_costs
 from ..metrics.figures import RunFigures
 from ..metrics.kind_metrics import summarise_faults
 from ..metrics.metric_table import (
-    METRICS,
-    OPERATION,
     STALENESS_DELAYS_MS,
     TAIL_PERCENTILES,
+    find_metric,
+    is_part_metric,
     list_kind_metrics,
+    list_statistics,
     metric_label,
     name_statistic,
 )
@@ -55,8 +56,10 @@ UNRESERVED_METRICS = (
 LowerMedians = dict[str, tuple[float, bool]]  # metric -> its value, and whether that is only a lower bound
 
 
-def _list_statistics(name: str) -> tuple[str, ...]:
-    return METRICS.get(name, OPERATION).statistics
+def list_main_metrics(names: Iterable[str]) -> list[str]:
+    """MAIN_METRICS, after the medians among these names that belong to the parts of a user's protocol."""
+    parts = [name for name in names if is_part_metric(name) and (metric := find_metric(name)) and not metric.part_of]
+    return [*dict.fromkeys(parts), *MAIN_METRICS]
 
 
 def summarise_run(
@@ -70,10 +73,10 @@ def summarise_run(
         stem = name.removesuffix("_ms")
         missing_count = missing_update_count if name in ("spread_ms", "fault_spread_ms") else 0
         times[name] = duration_percentile(values, 50, missing_count)
-        if "mean" in _list_statistics(name) and values:
+        if "mean" in list_statistics(name) and values:
             mean = _mean_duration(values)
             times[f"{stem}_mean_ms"] = mean._replace(is_uncertain=mean.is_uncertain or missing_count > 0)
-        for rank in TAIL_PERCENTILES if "p90" in _list_statistics(name) else ():
+        for rank in TAIL_PERCENTILES if "p90" in list_statistics(name) else ():
             times[f"{stem}_p{rank}_ms"] = duration_percentile(values, rank, missing_count)
     times["longest_spread_ms"] = duration_percentile(samples["spread_ms"], 100, missing_update_count)
     metrics = {name: Figure(*time) for name, time in times.items() if time} | _summarise_whole_run(figures)
@@ -125,7 +128,7 @@ def list_distributions(figures: RunFigures) -> dict[str, Measure]:
     """Metric -> the quantiles of its samples. Those that did not finish are None, and come last."""
     distributions = {}
     for name, values in figures.study_samples.items():
-        if values and (name in METRICS_WITH_DISTRIBUTION or _list_statistics(name)):
+        if values and (name in METRICS_WITH_DISTRIBUTION or list_statistics(name)):
             finished_ms = sorted(round(value.ms, 2) for value in values if not value.is_unfinished)
             distributions[name] = {
                 "quantiles": pick_quantiles([*finished_ms, *[None] * (len(values) - len(finished_ms))])
@@ -137,7 +140,7 @@ def list_tails(figures: RunFigures) -> dict[str, float]:
     """The slow tails that `compare` gates, but for which a study has no column."""
     tails = {}
     for name, samples in figures.study_samples.items():
-        if samples and "p90" not in _list_statistics(name):
+        if samples and "p90" not in list_statistics(name):
             tails[name_statistic(name)] = round(percentile(sorted(sample.ms for sample in samples), 90), 3)
     return tails
 
@@ -191,7 +194,7 @@ def read_own_metrics(checks: Iterable[Mapping[str, Any]]) -> tuple[dict[str, Fig
 
 def _is_reserved_name(name: str) -> bool:
     """Names that came after the first release are not reserved, because users' checks were free to take them."""
-    is_later_name = name in UNRESERVED_METRICS or name in list_kind_metrics()
+    is_later_name = name in UNRESERVED_METRICS or name in list_kind_metrics() or is_part_metric(name)
     return not is_later_name and bool(metric_label(name.lower()) or name.lower() in FIXED_COLUMNS)
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from statistics import NormalDist
 
 from ...checkers.analysis.stats.rank_test import MIN_GROUP_SIZE, MIN_RATIO, score_correlation
-from ..metrics.fault_summary import FaultRow, group_by_kind
+from ..metrics.fault_summary import FaultRow, group_by_kind, list_part_figures
 from ..metrics.metric_table import FAULT, METRICS
 from .fault_series import Series, list_cases, merge_kinds
 from .recovery_patterns import DRIFT, Pattern, find_median, lies_above
@@ -45,7 +45,7 @@ def _iter_candidates(rows: Sequence[FaultRow]) -> Iterator[Pattern]:
     rows_by_scope: dict[bool, list[FaultRow]] = {}
     for row in rows:
         rows_by_scope.setdefault(0 < len(row["boards"]) < board_count, []).append(row)
-    for figure in FOLLOWED_FIGURES:
+    for figure in (*FOLLOWED_FIGURES, *list_part_figures(rows)):
         for own_rows in rows_by_scope.values():
             kinds = [Series(figure, kind, list_cases(own, figure)) for kind, own in group_by_kind(own_rows).items()]
             series = kinds[0] if len(kinds) == 1 else merge_kinds(kinds)

@@ -32,6 +32,7 @@ from ...config.faults.kinds import CANDIDATES, SPARED
 from ...config.faults.planned import PlannedFault
 from ...history.fault_dates import Dated
 from .fault_summary import (
+    CATCH_UP_OF,
     CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
@@ -72,7 +73,7 @@ class Case(NamedTuple):
 
 
 class FaultFigures:
-    """The figures of one fault. `cases` has one for each of FIGURES."""
+    """The figures of one fault. `cases` has one for each of FIGURES, and for each part of a user's protocol."""
 
     def __init__(self, run: Run, fault: Outage, terms: Sequence[Term] = ()) -> None:
         self._run, self._fault, self._terms = run, fault, terms
@@ -83,7 +84,8 @@ class FaultFigures:
     @cached_property
     def cases(self) -> dict[str, Case]:
         run, fault = self._run, self._fault
-        cases = {figure: self._measure_downtime(name) for name, figure in DOWNTIMES.items()}
+        cases = {figure: self._measure_downtime(run.waits[name]) for name, figure in DOWNTIMES.items()}
+        cases |= {figure: self._measure_downtime(waits) for figure, waits in run.group_waits.items()}
         cases[ONSET_DOWNTIME] = self._measure_onset_downtime()
         cases |= self._catch_ups
         cases["boot"] = self._classify(duration_percentile(measure_boots(run, fault), 100), self.released_ns)
@@ -106,7 +108,8 @@ class FaultFigures:
         return self._run.views.measure_fault(self._fault) if self._run.views else ([], [])
 
     def list_states(self) -> dict[str, str]:
-        return {name_key(figure): self.cases[figure].state if self.is_judged else NOT_JUDGED for figure in FIGURES}
+        figures = dict.fromkeys((*FIGURES, *self.cases))
+        return {name_key(figure): self.cases[figure].state if self.is_judged else NOT_JUDGED for figure in figures}
 
     def list_parameters(self) -> dict[str, Any]:
         """Those of the plan, unless other boards had to stand in for absent ones."""
@@ -166,8 +169,8 @@ class FaultFigures:
 
     # Downtime.
 
-    def find_downtime_span_ns(self, name: str) -> tuple[int, int]:
-        """From when and until when the outages of LOG or GOSSIP belong to this fault.
+    def find_downtime_span_ns(self, waits: Waits) -> tuple[int, int]:
+        """From when and until when the outages of these requests belong to this fault.
 
         An outage belongs to what it follows. So the aftermath ends early if a mishap comes, or another fault comes or
         goes.
@@ -180,11 +183,10 @@ class FaultFigures:
                 ends_ns += (at_ns for at_ns in (other_from_ns, run.date_end(other).at_ns) if at_ns >= healed_ns)
         judged_stretches = run.judged_time.list_stretches(healed_ns, ends_ns[0])
         ends_ns.append(next((end_ns for start_ns, end_ns in judged_stretches if start_ns == healed_ns), healed_ns))
-        return self.beginning.at_ns, run.waits[name].find_aftermath_end_ns(healed_ns, min(ends_ns))
+        return self.beginning.at_ns, waits.find_aftermath_end_ns(healed_ns, min(ends_ns))
 
-    def _measure_downtime(self, name: str) -> Case:
-        waits = self._run.waits[name]
-        from_ns, until_ns = self.find_downtime_span_ns(name)
+    def _measure_downtime(self, waits: Waits) -> Case:
+        from_ns, until_ns = self.find_downtime_span_ns(waits)
         downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns, self.quiet_from_ns)
         if downtime is None:
             return Case(None)
@@ -291,11 +293,12 @@ class FaultFigures:
 
     @cached_property
     def _meters(self) -> dict[str, SpreadMeter | None]:
-        """For each of CATCH_UPS; None if the boards report no such state."""
+        """For each of CATCH_UPS and each kind of data; None if the boards report no such state."""
         run = self._run
         store = run.store if run.store and run.store.holdings.updates else None
         has_own = run.own_store is not run.store and run.own_store and run.own_store.holdings.updates
         meters = dict(zip(CATCH_UPS, (store, run.log, run.own_store if has_own else None), strict=True))
+        meters |= {CATCH_UP_OF + kind: meter for kind, meter in run.kind_stores.items()}
 
         # A board that is cut off for good goes on running, but only the survivors can catch up.
         link_faults = run.timeline.period_at(self.end.at_ns).link_faults
@@ -306,7 +309,7 @@ class FaultFigures:
 
     @cached_property
     def _catch_ups(self) -> dict[str, Case]:
-        cases = dict.fromkeys(CATCH_UPS, Case(None))
+        cases = dict.fromkeys(self._meters, Case(None))
         if self._fault.until_ns is None:
             return cases
         run, start = self._run, self._catch_up_start
@@ -351,7 +354,7 @@ class FaultFigures:
 
     @cached_property
     def _longest_catch_up(self) -> str | None:
-        """The one of CATCH_UPS that ended last. One that had nothing to measure counts only if all are like that."""
+        """The catch-up that ended last. One that had nothing to measure counts only if all are like that."""
         durations = {figure: case.duration for figure, case in self._catch_ups.items() if case.duration}
         ranks = {figure: (self._catch_ups[figure].state != NOTHING, time.ms) for figure, time in durations.items()}
         return max(ranks, key=ranks.__getitem__, default=None)

@@ -51,6 +51,7 @@ class MeasuredFault(TypedDict):
     join: Time | None
     catch_up: CatchUps
     own_catch_up: NotRequired[Time]
+    parts: NotRequired[dict[str, Time | None]]  # by figure: of a user's groups of operations and kinds of data
     recovery: Time | None  # with its parts, and the `board` that held up the longest of them
     membership: Membership
     states: dict[str, str]  # the key of each figure -> its state

@@ -14,10 +14,12 @@ Must not measure.
 from __future__ import annotations
 
 import math
+import re
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
+from ...checkers.analysis.service.waiting import DOWNTIME_OF
 from ...checkers.analysis.stats.confidence import median_interval
 from ...checkers.analysis.stats.distribution import Duration, pick_statistic, summarise_durations
 
@@ -29,6 +31,7 @@ CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
 RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
 LEADERLESS = "leaderless time"
 RECOVERY_FIGURES = (RECOVERY, "store catch-up", "log catch-up", "own catch-up")
+CATCH_UP_OF = "catch-up of "  # and a kind of data
 FAULT_WRITE, FAULT_SPREAD = "latency of a write during a fault", "spread during a fault"
 FAILOVER_COMMIT, FAILOVER_TAKEOVER = "time until the next decision after a fail-over", "take-over"
 MEDIAN_INTERVAL_KEY = "p50_interval_ms"  # in a summary
@@ -78,14 +81,29 @@ STATELESS_FIGURES: Mapping[str, Callable[[FaultRow], DurationJson | None]] = {
 
 def name_key(figure: str) -> str:
     """A figure's name in JSON and CSV files: `store catch-up` is `store_catch_up`."""
-    return figure.replace(" ", "_").replace("-", "_")
+    return re.sub(r"\W+", "_", figure).rstrip("_")
+
+
+def is_part_figure(figure: str) -> bool:
+    return figure.startswith((DOWNTIME_OF, CATCH_UP_OF))
+
+
+def list_part_figures(rows: Iterable[FaultRow], prefix: str = "") -> list[str]:
+    """The figures of the parts of a user's protocol. prefix: DOWNTIME_OF or CATCH_UP_OF, for only those."""
+    figures = dict.fromkeys(figure for row in rows for figure in row.get("parts", ()))
+    return [figure for figure in figures if figure.startswith(prefix)]
+
+
+def read_figure(row: FaultRow, figure: str) -> DurationJson | None:
+    """figure: one of FIGURES, or that of a part."""
+    return FIGURES[figure](row) if figure in FIGURES else row.get("parts", {}).get(figure)
 
 
 def read_state(row: FaultRow, figure: str) -> str:
     """The rows of earlier releases have no states, or lack the newer ones. They count every figure that they have."""
     if name_key(figure) in row.get("states", ()):
         return str(row["states"][name_key(figure)])
-    return MEASURED if FIGURES[figure](row) else NOTHING
+    return MEASURED if read_figure(row, figure) else NOTHING
 
 
 def set_aside_loaded_heals(rows: Iterable[FaultRow]) -> list[FaultRow]:
@@ -96,12 +114,12 @@ def set_aside_loaded_heals(rows: Iterable[FaultRow]) -> list[FaultRow]:
 
 def read_sample(row: FaultRow, figure: str) -> Duration | None:
     """What the fault adds to a summary of that figure."""
-    if row.get("is_further") and figure not in RECOVERY_FIGURES:
+    if row.get("is_further") and figure not in RECOVERY_FIGURES and not figure.startswith(CATCH_UP_OF):
         return None  # it was shorter than the campaign's own, and came only to supply a recovery
     if figure in STATELESS_FIGURES:
         value = STATELESS_FIGURES[figure](row) if row.get("is_judged") else None
         return Duration.from_json(value) if value else None
-    value, state = FIGURES[figure](row), read_state(row, figure)
+    value, state = read_figure(row, figure), read_state(row, figure)
     if value is None or state in (NOTHING, UNDER_LOAD, NOT_JUDGED):
         return None
     duration = Duration.from_json(value)
@@ -134,7 +152,7 @@ def summarise_figure(rows: Sequence[FaultRow], figure: str) -> dict[str, Any]:
 
 def has_left_nobody_behind(row: FaultRow, figure: str) -> bool:
     """For a catch-up or the recovery. The row then has the time of updates that were on their usual way."""
-    return FIGURES[figure](row) is not None and read_state(row, figure) == NOTHING
+    return read_figure(row, figure) is not None and read_state(row, figure) == NOTHING
 
 
 def group_by_kind(rows: Iterable[FaultRow]) -> dict[str, list[FaultRow]]:
@@ -145,9 +163,10 @@ def group_by_kind(rows: Iterable[FaultRow]) -> dict[str, list[FaultRow]]:
 
 
 def summarise_by_kind(rows: Sequence[FaultRow]) -> dict[str, dict[str, Any]]:
-    """Kind -> its `count`, and the summary of each of FIGURES."""
+    """Kind -> its `count`, and the summary of each figure."""
+    figures = [*FIGURES, *list_part_figures(rows)]
     return {
-        kind: {"count": len(kind_rows), **{figure: summarise_figure(kind_rows, figure) for figure in FIGURES}}
+        kind: {"count": len(kind_rows), **{figure: summarise_figure(kind_rows, figure) for figure in figures}}
         for kind, kind_rows in group_by_kind(rows).items()
     }
 
@@ -170,8 +189,10 @@ def keeps_log(rows: Sequence[FaultRow]) -> bool:
 
 
 def pick_main_downtime(row: FaultRow) -> DurationJson | None:
-    """That of the log, or else that of the gossip store."""
-    return FIGURES["log downtime"](row) or FIGURES["gossip downtime"](row)
+    """The longest of a user's groups of operations, or else that of the log, or else that of the gossip store."""
+    of_groups = filter(None, (read_figure(row, figure) for figure in list_part_figures([row], DOWNTIME_OF)))
+    longest = max(of_groups, key=lambda downtime: downtime["ms"], default=None)
+    return longest or FIGURES["log downtime"](row) or FIGURES["gossip downtime"](row)
 
 
 def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
@@ -179,7 +200,7 @@ def pick_headline_figures(row: FaultRow) -> dict[str, Any]:
     catch_ups = {f"{name} catch-up": catch_up for name, catch_up in row["catch_up"].items() if catch_up}
     needed = [catch_up for figure, catch_up in catch_ups.items() if not has_left_nobody_behind(row, figure)]
     return {
-        "onset_downtime": row.get("onset_downtime"),
+        "onset_downtime": None if list_part_figures([row], DOWNTIME_OF) else row.get("onset_downtime"),
         **({"leaderless_time": row["leaderless_time"]} if read_state(row, LEADERLESS) == MEASURED else {}),
         "outage": pick_main_downtime(row),
         "spread_ms": row["during"]["spread_ms"],

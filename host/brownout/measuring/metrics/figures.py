@@ -41,10 +41,10 @@ from ...history.types import History
 from .failover import FailOver, measure_failovers
 from .fault_figures import DOWNTIMES, FaultFigures
 from .fault_row import MeasuredFault, Time, Views
-from .fault_summary import LEADERLESS, ONSET_DOWNTIME
+from .fault_summary import FIGURES, LEADERLESS, ONSET_DOWNTIME
 from .kind_metrics import list_metric_samples
 from .leaders import list_terms, measure_leader_changes
-from .metric_table import STALENESS_DELAYS_MS
+from .metric_table import STALENESS_DELAYS_MS, name_kind_spread
 
 MAX_ROUNDS = 23
 DURING = ("during",)
@@ -290,6 +290,8 @@ class RunFigures:
             row["is_further"] = True
         if own_catch_up := cases["own catch-up"]:
             row["own_catch_up"] = own_catch_up
+        if parts := {figure: case for figure, case in cases.items() if figure not in FIGURES}:
+            row["parts"] = parts
         if onset_downtime := cases[ONSET_DOWNTIME]:
             row["onset_downtime"] = onset_downtime
         if leaderless_time := cases[LEADERLESS]:
@@ -303,11 +305,11 @@ class RunFigures:
         """The outages that began in the run's piece, and belong to no fault."""
         run, rows = self.run, []
         from_ns, until_ns = max(run.zero_ns, run.piece.from_ns), min(run.ended_ns, run.piece.until_ns)
-        for name, waits in run.waits.items():
+        for name, waits in ((run.group_waits or {LOG: run.waits[LOG]}) | {GOSSIP: run.waits[GOSSIP]}).items():
             for start_ns, outage in waits.iter_notable_outages(from_ns, until_ns):
                 end_ns = start_ns + round(outage.ms * 1e6)
                 earlier_faults = run.outages_in(start_ns - round(AFTERMATH_S * 1e9), end_ns)
-                spans_ns = (FaultFigures(run, fault).find_downtime_span_ns(name) for fault in earlier_faults)
+                spans_ns = (FaultFigures(run, fault).find_downtime_span_ns(waits) for fault in earlier_faults)
                 if not any(span_ns[0] - NOTABLE_OUTAGE_NS < start_ns < span_ns[1] for span_ns in spans_ns):
                     rows.append({"of": name, "began_s": round(run.since_s(start_ns), 3), **outage.to_json()})
         return sorted(rows, key=lambda row: row["began_s"])
@@ -332,7 +334,14 @@ class RunFigures:
             samples["calm_write_ms"] = self.calm_writes()
         if (own := run.own_store) is not None and own is not run.store and own.spreads:
             samples["own_spread_ms"] = [spread.all for spread in own.spreads if self._is_judged(spread)]
+        for kind, spreads in self.spreads_by_kind.items():
+            samples[name_kind_spread(kind)] = [spread.all for spread in spreads]
         return samples
+
+    @cached_property
+    def spreads_by_kind(self) -> dict[str, list[Spread]]:
+        """The judged ones, for each kind of a user's data."""
+        return {kind: list(filter(self._is_judged, meter.spreads)) for kind, meter in self.run.kind_stores.items()}
 
     def list_durations(self, figure: str) -> dict[str, Duration]:
         """Fault -> that figure, whatever its state is. For a summary, take the samples of fault_summary.py."""

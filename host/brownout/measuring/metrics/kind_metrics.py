@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from ...checkers.analysis.stats.distribution import Duration, Figure, duration_percentile
-from .fault_summary import FaultRow, group_by_kind, list_samples, read_sample
-from .metric_table import FAULT, METRICS, list_kind_metrics, name_kind_metric
+from .fault_summary import FaultRow, group_by_kind, list_part_figures, list_samples, name_key, read_sample
+from .metric_table import FAULT, METRICS, is_divided_by_kind, name_kind_metric, split_kind_metric
 
 MAX_SHOWN_KINDS = 4
 # A run's median of these is not that of its faults, but that of all their boards, updates or fail-overs.
@@ -18,37 +18,39 @@ _MEASURED_APART = ("first_suspicion_ms", "fault_spread_ms", "failover_commit_ms"
 
 def list_shown_kinds(names: Iterable[str]) -> list[str]:
     """The kinds of fault that a summary of these metrics tells apart: none if there is only one, or too many."""
-    kinds = sorted({list_kind_metrics()[name][1] for name in names if name in list_kind_metrics()})
+    kinds = sorted({divided[1] for name in names if (divided := split_kind_metric(name))})
     return kinds if 1 < len(kinds) <= MAX_SHOWN_KINDS else []
 
 
 def divide_by_kind(metric: str, names: Collection[str]) -> list[str]:
     """Those of `names` that show this metric for one kind each; empty if a summary does not divide it."""
-    if metric not in METRICS or not METRICS[metric].by_kind:
+    if not is_divided_by_kind(metric):
         return []
     divided = [name_kind_metric(metric, kind) for kind in list_shown_kinds(names)]
     return [name for name in divided if name in names]
 
 
-def _list_figures(main_downtime: str) -> dict[str, str]:
+def _list_figures(rows: Sequence[FaultRow], main_downtime: str) -> dict[str, str]:
     """Each metric of faults -> its figure. main_downtime: the figure that `downtime_ms` stands for."""
     figures = {name: metric.figure for name, metric in METRICS.items() if metric.sampled == FAULT}
+    figures |= {f"{name_key(figure)}_ms": figure for figure in list_part_figures(rows)}
     return figures | {"downtime_ms": main_downtime}
 
 
 def list_metric_samples(rows: Sequence[FaultRow], main_downtime: str) -> dict[str, list[Duration]]:
     """Metric -> its samples among these faults."""
-    figures = _list_figures(main_downtime)
+    figures = _list_figures(rows, main_downtime)
     return {name: list_samples(rows, figure) for name, figure in figures.items() if name not in _MEASURED_APART}
 
 
 def list_fault_samples(rows: Sequence[FaultRow], main_downtime: str) -> dict[str, dict[str, Figure]]:
     """Metric -> fault -> its sample, in the order of the run, for the metrics of all faults and of each kind."""
     samples: dict[str, dict[str, Figure]] = {}
+    figures = _list_figures(rows, main_downtime)
     for row in sorted(rows, key=lambda row: row["began_s"]):
-        for name, figure in _list_figures(main_downtime).items():
+        for name, figure in figures.items():
             sample = read_sample(row, figure)
-            for row_name in [name, name_kind_metric(name, row["kind"])] if METRICS[name].by_kind else [name]:
+            for row_name in [name, name_kind_metric(name, row["kind"])] if is_divided_by_kind(name) else [name]:
                 samples.setdefault(row_name, {}).update({row["fault"]: Figure(*sample)} if sample else {})
     return samples
 
@@ -67,6 +69,6 @@ def summarise_samples(
     times["longest_catch_up_ms"] = duration_percentile(samples["store_catch_up_ms"], 100)
     times["longest_downtime_ms"] = duration_percentile(samples["downtime_ms"], 100)
     for kind, kind_samples in samples_by_kind.items():
-        for metric in (metric for metric in kind_samples if METRICS[metric].by_kind):
+        for metric in filter(is_divided_by_kind, kind_samples):
             times[name_kind_metric(metric, kind)] = duration_percentile(kind_samples[metric], 50)
     return {name: Figure(*time) for name, time in sorted(times.items()) if time}

@@ -132,20 +132,66 @@ METRICS = {
 }
 # fmt: on
 OPERATION = Metric("latency of {}", "ms", STRETCH, LATENCY, statistics=("p90", "p99"))  # `operation_put_ms`, and so on
+# The metrics of the parts of a user's protocol, by the beginning of their names: `downtime_of_arm_ms`, and so on.
+PART_METRICS = {
+    "downtime_of_": _of_faults("downtime of {} during a fault", "", "during", "downtime of {} during"),
+    "catch_up_of_": _of_faults("catch-up of {} after a heal", "", "after", "catch-up of {} after"),
+    "spread_of_": Metric("spread of {} to all boards", "ms", RUN, SPREAD, statistics=("mean", "p90", "p99")),
+}
+_PART_PATTERN = re.compile(rf"({'|'.join(PART_METRICS)})(\w+)_ms")
+_KIND_OF_PART_PATTERN = re.compile(rf"(\w+)_(?:during|after)_({'|'.join(KINDS)})_ms")
 _STATISTIC_PATTERN = re.compile(r"_(mean|p90|p99)(?=(_ms)?$)")
 
 
+def name_kind_spread(kind_of_data: str) -> str:
+    return f"spread_of_{kind_of_data}_ms"
+
+
+def is_part_metric(name: str) -> bool:
+    """Whether it is that of a part of a user's protocol, or is named after one."""
+    return bool(_PART_PATTERN.fullmatch(name))
+
+
+def _find_whole_metric(name: str) -> Metric | None:
+    """A metric of the table, of an operation, or of a part of a user's protocol."""
+    if operation := re.fullmatch(r"operation_(.+)_ms", name):
+        return replace(OPERATION, words=OPERATION.words.format(operation[1]))
+    if (part := _PART_PATTERN.fullmatch(name)) is None:
+        return METRICS.get(name)
+    metric, by_kind = PART_METRICS[part[1]], None
+    if metric.by_kind:
+        by_kind = f"{part[1]}{part[2]}_{metric.by_kind[0]}_{{}}_ms", metric.by_kind[1].format(part[2]) + " {}"
+    return replace(metric, words=metric.words.format(part[2]), by_kind=by_kind)
+
+
+def _find_kind_texts(name: str) -> tuple[str, str] | None:
+    metric = _find_whole_metric(name)
+    return metric.by_kind if metric else None
+
+
+def is_divided_by_kind(name: str) -> bool:
+    return _find_kind_texts(name) is not None and split_kind_metric(name) is None
+
+
 def name_kind_metric(name: str, kind: str) -> str:
-    by_kind = METRICS[name].by_kind
+    by_kind = _find_kind_texts(name)
     assert by_kind is not None
     return by_kind[0].format(kind)
 
 
 @cache
 def list_kind_metrics() -> dict[str, tuple[str, str]]:
-    """The name of each metric of one kind of fault -> (the metric of all faults, the kind)."""
+    """The name of each metric of the table for one kind of fault -> (the metric of all faults, the kind)."""
     divided_names = [name for name, metric in METRICS.items() if metric.by_kind]
     return {name_kind_metric(name, kind): (name, kind) for name in divided_names for kind in KINDS}
+
+
+def split_kind_metric(name: str) -> tuple[str, str] | None:
+    """(the metric of all faults, the kind), if it is a metric of one kind of fault."""
+    match = _KIND_OF_PART_PATTERN.fullmatch(name)
+    if match and is_part_metric(name) and _find_kind_texts(f"{match[1]}_ms"):
+        return f"{match[1]}_ms", match[2]
+    return list_kind_metrics().get(name)
 
 
 def name_statistic(name: str, statistic: str = "p90") -> str:
@@ -154,30 +200,33 @@ def name_statistic(name: str, statistic: str = "p90") -> str:
 
 
 def find_metric(name: str) -> Metric | None:
-    """A metric of the table, or one that is named after it: that of an operation, a kind of fault or a statistic."""
-    if name in list_kind_metrics():
-        whole_name, kind = list_kind_metrics()[name]
-        whole = METRICS[whole_name]
-        assert whole.by_kind is not None
+    """A metric of the table, or one that is named after it: of an operation, a part, a kind of fault or a statistic."""
+    if divided := split_kind_metric(name):
+        whole_name, kind = divided
+        whole = _find_whole_metric(whole_name)
+        assert whole is not None and whole.by_kind is not None
         words = whole.by_kind[1].format(KIND_PHRASES.get(kind, f"the fault {kind.replace('_', ' ')}"))
         return Metric(words, whole.unit, whole.sampled, whole.figure, part_of=whole_name)
     whole_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
-    operation = re.fullmatch(r"operation_(.+)_ms", whole_name)
-    metric = replace(OPERATION, words=OPERATION.words.format(operation[1])) if operation else METRICS.get(whole_name)
+    metric = _find_whole_metric(whole_name)
     if metric is None or statistic is None:
-        return metric
+        return metric or _find_whole_metric(name)
     sampled = metric.sampled if statistic[1] == "p90" else EXTREME
     return Metric(f"{statistic[1]} {metric.words}", metric.unit, sampled, metric.figure, part_of=whole_name)
+
+
+def list_statistics(name: str) -> tuple[str, ...]:
+    """Those that a study has beside the median of that metric."""
+    return (_find_whole_metric(name) or OPERATION).statistics
 
 
 def metric_label(name: str) -> str | None:
     """What a column of a study is, and its unit; None if there is no such column."""
     if (metric := find_metric(name)) is None:
         return None
-    if metric.part_of and name not in list_kind_metrics():
-        statistics = METRICS.get(metric.part_of, OPERATION).statistics
-        if all(name != name_statistic(metric.part_of, statistic) for statistic in statistics):
-            return None
+    if metric.part_of and not split_kind_metric(name):
+        columns = [name_statistic(metric.part_of, statistic) for statistic in list_statistics(metric.part_of)]
+        return metric.label if name in columns else None
     return metric.label
 
 

@@ -24,7 +24,7 @@ from ...verdicts import build_metrics, load_verdict
 from ...verdicts.streaming.stored import is_long_run, load_current_verdict
 from ..report_part import ReportPart
 from ..story import tell_story
-from . import convergence, curves, diagram, long_run, page, timelines, transcript
+from . import convergence, curves, diagram, long_run, page, rate_chart, timelines, transcript
 from .fault_csv import write_fault_csv
 from .templates import TEMPLATE_FOLDER
 
@@ -60,7 +60,7 @@ def _render_run_report(database: RunDatabase, verdict: VerdictDocument, folder: 
     latencies, delays = curves.latency_samples(figures), curves.message_delay_samples(metric_samples)
     violation_times = page.first_violation_times(checks)
     charts = {
-        "operations": timelines.operations_chart(run),
+        "operations": rate_chart.operations_chart(run),
         "waits": timelines.latency_chart(run),
         "faults": timelines.faults_chart(run, violation_times),
         "lanes": timelines.board_lanes_chart(
@@ -114,6 +114,7 @@ def _render_run_report(database: RunDatabase, verdict: VerdictDocument, folder: 
         reroutes=metrics.get("reroutes", {}),
         measured=analysis,
         convergence=convergence.describe_convergence(figures.overall),
+        kind_spreads=convergence.describe_kind_spreads(metrics),
         kind_table=convergence.fault_kind_table(analysis["faults"]),
         fault_table=convergence.fault_table(analysis["faults"]),
         period_table=convergence.period_table(figures.overall, analysis["faults"]),

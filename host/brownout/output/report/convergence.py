@@ -8,16 +8,19 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
 from ...checkers.analysis.holdings.holdings import Holdings
 from ...checkers.analysis.run.run import Run
+from ...checkers.analysis.service.waiting import DOWNTIME_OF
 from ...checkers.analysis.stats.distribution import MAX_ERROR_SHARE, pick_statistic
 from ...checkers.analysis.timeline.judged_time import JudgedTime
 from ...measuring.degradation.slow_cases import has_many_faults
 from ...measuring.metrics.fault_summary import (
+    CATCH_UP_OF,
     CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
@@ -29,8 +32,11 @@ from ...measuring.metrics.fault_summary import (
     RECOVERY,
     UNDER_LOAD,
     has_left_nobody_behind,
+    is_part_figure,
     keeps_log,
+    list_part_figures,
     rank_worst_first,
+    read_figure,
     summarise_by_kind,
 )
 from ...measuring.metrics.figures import ALL_PHASES
@@ -61,6 +67,7 @@ MARK_MEANINGS = {
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
+KIND_STYLES = ("first", "third", "fourth")  # of the lines for kinds of data; more kinds share the line of the store
 MIN_HEADLINE_BOOT_MS = 1000  # a quicker boot or join is not worth its place in a line
 Figures = Mapping[str, Any]
 
@@ -231,7 +238,7 @@ def _format_share(share: float | None, marks: Figures) -> str:
 
 
 def _format_catch_up(row: Figures, figure: str) -> str:
-    return NOBODY_BEHIND if has_left_nobody_behind(row, figure) else format_time(FIGURES[figure](row))
+    return NOBODY_BEHIND if has_left_nobody_behind(row, figure) else format_time(read_figure(row, figure))
 
 
 def _format_view(views: Figures | None, which: str) -> str:
@@ -304,7 +311,26 @@ def fault_table(faults: Sequence[Figures], columns: Sequence[str] = tuple(FAULT_
     faults = rank_worst_first(faults) if has_many_faults(faults) else faults
     labelled = [(_label_fault(row), row) for row in faults]
     has_log = keeps_log(faults)
-    return _build_table("fault", labelled, {name_column(name, has_log): FAULT_COLUMNS[name] for name in columns})
+    formatters = {name_column(name, has_log): choose_formatter(name) for name in add_part_columns(columns, faults)}
+    return _build_table("fault", labelled, formatters)
+
+
+def add_part_columns(columns: Iterable[str], faults: Sequence[Figures]) -> list[str]:
+    """The parts of a user's protocol take the place of the columns that would blur them into one."""
+    downtimes, catch_ups = (list_part_figures(faults, prefix) for prefix in (DOWNTIME_OF, CATCH_UP_OF))
+    replacements = {RECOVERY: [RECOVERY, *catch_ups]}
+    if downtimes and not keeps_log(faults):
+        replacements |= {ONSET_DOWNTIME: [], "log downtime": downtimes}
+    elif downtimes:
+        replacements["log downtime"] = ["log downtime", *downtimes]
+    return [name for column in columns for name in replacements.get(column, [column])]
+
+
+def choose_formatter(column: str) -> Callable[[Figures], str]:
+    """For one of FAULT_COLUMNS, or the figure of a part."""
+    if column.startswith(DOWNTIME_OF):
+        return lambda row: format_time(read_figure(row, column))
+    return FAULT_COLUMNS.get(column) or partial(_format_catch_up, figure=column)
 
 
 def _label_fault(row: Figures) -> str:
@@ -314,7 +340,7 @@ def _label_fault(row: Figures) -> str:
 
 def name_column(name: str, has_log: bool) -> str:
     """Without a log, what is stored as `log downtime` is the downtime of the user's own operations."""
-    return name if has_log else name.replace("log ", "")
+    return name if has_log or is_part_figure(name) else name.replace("log ", "")
 
 
 def drop_gaps_between_requests(table: Table) -> Table:
@@ -323,7 +349,8 @@ def drop_gaps_between_requests(table: Table) -> Table:
     kept = [
         (name, *cells)
         for name, *cells in columns
-        if name not in DOWNTIME_COLUMNS or not all(cell.startswith(("≤", NO_VALUE)) for cell in cells)
+        if not (name in DOWNTIME_COLUMNS or name.startswith(DOWNTIME_OF))
+        or not all(cell.startswith(("≤", NO_VALUE)) for cell in cells)
     ]
     header, *rows = (list(row) for row in zip(*kept, strict=True))
     return Table(header, rows if len(header) > 1 else [])
@@ -338,7 +365,7 @@ def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tu
         + [str(summary[name]["states"].get(state, NO_VALUE)) for state in COUNTED_STATES]
         + [format_median_interval(summary[name]) or NO_VALUE]
         for kind, summary in summaries.items()
-        for name in figure_names
+        for name in add_part_columns(figure_names, faults)
         if summary[name]["count"]
     ]
     return Table(
@@ -403,12 +430,23 @@ def describe_convergence(overall: Figures, with_divergence: bool = True) -> str:
     return text
 
 
+def describe_kind_spreads(metrics: Figures) -> str:
+    """`alarm: median 12 ms, longest 3.10 s; badges: …`, from a verdict's metrics. Empty if the data has no kinds."""
+    return "; ".join(
+        f"{kind}: median {format_statistic(spread, 'p50')}, longest {format_statistic(spread, 'max')}"
+        for kind, spread in metrics.get("spread_ms_by_kind", {}).items()
+        if spread["count"]
+    )
+
+
 # The chart.
 
 
 def lag_lines(run: Run) -> list[tuple[str, str, Holdings]]:
     """(style, name, timeline) for each replicated state that had updates."""
-    meters = (("first", "store", run.store), ("second", "log", run.log))
+    meters = [("first", "store", run.store), ("second", "log", run.log)]
+    if run.store is run.own_store and 0 < len(run.kind_stores) <= len(KIND_STYLES):
+        meters[:1] = [(style, *kind) for style, kind in zip(KIND_STYLES, run.kind_stores.items(), strict=False)]
     return [
         (style, name + ", at most" * meter.holdings.is_inferred, meter.holdings)
         for style, name, meter in meters

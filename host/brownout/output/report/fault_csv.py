@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,17 +20,18 @@ from ...measuring.metrics.fault_summary import (
     RECOVERY,
     RECOVERY_PARTS,
     FaultRow,
+    list_part_figures,
     name_key,
+    read_figure,
     read_state,
 )
 from .timelines import fault_rows
 
-MAIN_COLUMNS = {f"{name_key(name)}_ms": read for name, read in MAIN_FIGURES.items()}
+MAIN_COLUMNS = [f"{name_key(name)}_ms" for name in MAIN_FIGURES]
 ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in MAIN_COLUMNS}
 MARKS = ("more_than", "uncertain", "at_most")
 LATER_COLUMNS = ("boot_ms", "join_ms", "is_judged")  # these come later, so that the others keep their places
-FURTHER_COLUMNS = {f"{name_key(name)}_ms": read for name, read in FIGURES.items() if name not in MAIN_FIGURES}
-FIGURE_COLUMNS = MAIN_COLUMNS | FURTHER_COLUMNS
+FURTHER_COLUMNS = [f"{name_key(name)}_ms" for name in FIGURES if name not in MAIN_FIGURES]
 FURTHER_ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in FURTHER_COLUMNS}
 STATE_COLUMNS = {figure: f"{name_key(figure)}_state" for figure in FIGURES}
 CUT_SHORT_COLUMNS = {figure: f"{name_key(figure)}_{CUT_SHORT_KEY}" for figure in FIGURES}
@@ -41,8 +42,11 @@ COLUMNS = (
 )
 
 
-def list_fault_columns(*, has_names: bool) -> list[str]:
-    """has_names: the user has given the boards names of their own."""
+def list_fault_columns(lines: Iterable[Mapping[str, Any]], *, has_names: bool) -> list[str]:
+    """lines: they may add the columns of the parts of a user's protocol.
+
+    has_names: the user has given the boards names of their own.
+    """
     names = ["names"] if has_names else []
     columns = [
         *(*COLUMNS, *names, *LATER_COLUMNS, "lasted_error_ms", *ERROR_COLUMNS.values()),
@@ -52,11 +56,11 @@ def list_fault_columns(*, has_names: bool) -> list[str]:
     # The newer figures come last, so that the columns of earlier releases keep their places.
     prefixes = name_key(LEADERLESS), name_key(ONSET_DOWNTIME)
     columns.sort(key=lambda column: [column.startswith(prefix) for prefix in prefixes])
-    return [*columns, "is_quiet"]
+    return list(dict.fromkeys([*columns, "is_quiet", *(column for line in lines for column in line)]))
 
 
 def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str, Any]]:
-    """Column -> value, for each fault. An unknown value is left out."""
+    """Column -> value, for each fault. An unknown value is None, or left out."""
     figures_by_fault = {row["fault"]: row for row in figure_rows}
     own_names = run.history.manifest.get("own_names", {})
     lines = []
@@ -80,15 +84,12 @@ def _read_figures(figures: FaultRow) -> dict[str, Any]:
     """The columns MARKS name the columns whose values have that mark."""
     cells = {"lasted_ms": figures["lasted_ms"], "lasted_error_ms": figures.get("lasted_error_ms")}
     cells["is_quiet"] = "true" if figures.get("is_quiet") else "false"
-    values = {column: value for column, read in FIGURE_COLUMNS.items() if (value := read(figures))}
-    for column, value in values.items():
-        cells[column] = value["ms"]
-        if error_column := ERROR_COLUMNS.get(column) or FURTHER_ERROR_COLUMNS.get(column):
-            cells[error_column] = value.get("error_ms")
-    for figure, read in FIGURES.items():
-        cells[STATE_COLUMNS[figure]] = read_state(figures, figure)
-        if CUT_SHORT_KEY in (value := read(figures) or {}):
-            cells[CUT_SHORT_COLUMNS[figure]] = value[CUT_SHORT_KEY]
+    values = {}
+    for figure in dict.fromkeys((*MAIN_FIGURES, *FIGURES, *list_part_figures([figures]))):
+        key, value = name_key(figure), read_figure(figures, figure) or {}
+        cells |= {f"{key}_ms": value.get("ms"), f"{key}_error_ms": value.get("error_ms")}
+        cells |= {f"{key}_state": read_state(figures, figure), f"{key}_{CUT_SHORT_KEY}": value.get(CUT_SHORT_KEY)}
+        values[f"{key}_ms"] = value
     if recovery := figures[RECOVERY]:
         cells |= {part: recovery[part] for part in RECOVERY_PARTS} | {"slowest_board": recovery["board"]}
     if parameters := figures["parameters"]:
@@ -101,6 +102,6 @@ def _read_figures(figures: FaultRow) -> dict[str, Any]:
 
 
 def write_fault_csv(folder: Path, run: Run, figure_rows: Sequence[FaultRow]) -> None:
-    columns = list_fault_columns(has_names=bool(run.history.manifest.get("own_names")))
-    rows = [map(line.get, columns) for line in list_fault_lines(run, figure_rows)]
-    write_table(folder / FAULTS_CSV, [columns, *rows])
+    lines = list_fault_lines(run, figure_rows)
+    columns = list_fault_columns(lines, has_names=bool(run.history.manifest.get("own_names")))
+    write_table(folder / FAULTS_CSV, [columns, *(map(line.get, columns) for line in lines)])

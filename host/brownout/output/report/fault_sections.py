@@ -14,7 +14,7 @@ from markupsafe import Markup, escape
 from ...checkers.analysis.run.run import Run
 from ...measuring.metrics.fault_summary import RECOVERY, FaultRow, read_sample
 from . import timelines
-from .convergence import FAULT_COLUMNS, NO_VALUE
+from .convergence import FAULT_COLUMNS, NO_VALUE, add_part_columns, choose_formatter
 from .recovery_text import describe_longest_part
 
 VIEW_MARGIN = 0.05  # of the time that the diagram shows of a fault, on either side
@@ -28,7 +28,7 @@ def list_fault_sections(run: Run, metric_rows: Sequence[FaultRow]) -> list[dict[
         section = {**fault, "metrics": {}, "slowest": ""}
         recovery_s = 0.0
         if row := rows_by_fault.get(fault["id"]):
-            texts = {name: format_cell(row) for name, format_cell in FAULT_COLUMNS.items()}
+            texts = {name: choose_formatter(name)(row) for name in add_part_columns(FAULT_COLUMNS, [row])}
             section["metrics"] = {name: text for name, text in texts.items() if text != NO_VALUE}
             if recovery := read_sample(row, RECOVERY):
                 section["slowest"] = describe_longest_part(row)

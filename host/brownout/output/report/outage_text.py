@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ...checkers.analysis.service.waiting import GOSSIP, NOTABLE_OUTAGE_NS
+from ...checkers.analysis.service.waiting import DOWNTIME_OF, LOG, NOTABLE_OUTAGE_NS
 from ...checkers.analysis.stats.distribution import duration_to_json
 from ...measuring.metrics.fault_figures import DOWNTIMES
-from ...measuring.metrics.fault_summary import read_sample
+from ...measuring.metrics.fault_summary import list_part_figures, read_sample
 from ...util.plurals import format_count
 from .convergence import format_time
 from .recovery_text import name_fault
@@ -22,7 +22,8 @@ def _describe_outages_of_faults(metrics: Mapping[str, Any]) -> str:
     """A sentence on the faults that surely caused more than an ordinary wait; empty if none did."""
     rows, outages = metrics.get("faults", ()), []
     for row in rows:
-        samples = filter(None, (read_sample(row, figure) for figure in DOWNTIMES.values()))
+        figures = *DOWNTIMES.values(), *list_part_figures([row], DOWNTIME_OF)
+        samples = filter(None, (read_sample(row, figure) for figure in figures))
         notable = [sample for sample in samples if (sample.ms - sample.error_ms) * 1e6 >= NOTABLE_OUTAGE_NS]
         outages += [(max(notable), row)] if notable else []
     if not outages:
@@ -40,7 +41,7 @@ def describe_outages_without_fault(metrics: Mapping[str, Any]) -> str:
     if not outages:
         return ""
     longest = max(outages, key=lambda outage: outage["ms"])
-    requests = "gossip request" if longest["of"] == GOSSIP else "request"
+    requests = "request" if longest["of"] == LOG else f"{longest['of'].removeprefix(DOWNTIME_OF)} request"
     return (
         f"{format_count(len(outages), 'outage')} followed no fault{'. In the longest,' if len(outages) > 1 else ':'}"
         f" no {requests} was served for {format_time(longest)}, from {longest['began_s']:.1f} s."

@@ -233,6 +233,7 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
         ("Seed", manifest.seed),
         ("Kind of rig", "mock bench: its boards are virtual" if manifest.is_mock_bench else manifest.rung),
         ("Rig", manifest.rig),
+        ("Pace", _describe_sim_pace(manifest.sim) if manifest.rung == "sim" and manifest.sim else ""),
         ("Started", manifest.started_utc),
         ("Duration", duration),
         ("Time 0", _describe_time_zero(run)),
@@ -245,6 +246,12 @@ def run_metadata(run: Run) -> list[tuple[str, str]]:
         ("Brownout", manifest.brownout_version),
     ]
     return [(name, str(value)) for name, value in rows if value not in (None, "")]
+
+
+def _describe_sim_pace(sim: Mapping[str, Any]) -> str:
+    times = f"boards boot in {sim['boot_ms'] / 1000:g} s and join in {sim['connect_ms'] / 1000:g} s"
+    board = sim.get("pace_of")
+    return f"{board}: {times}" if board else f"{times}; `pace_of` in [sim] selects the times of a real board"
 
 
 def _describe_time_zero(run: Run) -> str:

@@ -27,7 +27,16 @@ from ...measuring.metrics.fault_summary import (
     summarise_by_kind,
     summarise_figure,
 )
-from .convergence import NO_VALUE, Table, format_median_interval, format_ms, format_statistic, format_time, name_column
+from .convergence import (
+    NO_VALUE,
+    Table,
+    add_part_columns,
+    format_median_interval,
+    format_ms,
+    format_statistic,
+    format_time,
+    name_column,
+)
 
 UNSAMPLED_WORDS = {NOTHING: "left nobody behind", UNDER_LOAD: "healed under load", NOT_JUDGED: "not judged"}
 MEDIAN_FIGURES = (RECOVERY, "store catch-up", "log catch-up", LEADERLESS, ONSET_DOWNTIME, "log downtime")
@@ -97,7 +106,8 @@ def _list_medians_by_kind(rows: Sequence[FaultRow]) -> str:
 def median_table(rows: Sequence[FaultRow]) -> Table:
     """One row for each kind of fault, with its medians and the number of recoveries that they cover."""
     summaries = summarise_by_kind(rows)
-    figures = [figure for figure in MEDIAN_FIGURES if any(summary[figure]["count"] for summary in summaries.values())]
+    columns = add_part_columns(MEDIAN_FIGURES, rows)
+    figures = [figure for figure in columns if any(summary[figure]["count"] for summary in summaries.values())]
     table_rows = []
     for kind, summary in summaries.items():
         count = summary[figures[0]]["count"] if figures else NO_VALUE

@@ -14,7 +14,7 @@ from ...history.folder import REPORT
 from ...history.stored_study import FORMER_METRIC_NAMES
 from ...history.study_folder import BOARDS, RIG
 from ...measuring.metrics.kind_metrics import divide_by_kind
-from ...measuring.metrics.metric_table import list_kind_metrics, metric_label
+from ...measuring.metrics.metric_table import metric_label, split_kind_metric
 from ...util.atomic_write import write_text
 from . import templates
 from .chart_files import CHARTS_FOLDER
@@ -95,7 +95,7 @@ def _draw_statistic(summary: Summary, name: str, statistic: str, stem: str) -> d
     """The chart of the medians over the runs, or of their means. It says which, so that it can stand alone."""
     x_label, lines = _list_chart_lines(summary, name, statistic)
     # The charts of one metric for several kinds of fault are read side by side, so they share their y axis.
-    whole_name, _kind = list_kind_metrics().get(name, ("", ""))
+    whole_name, _kind = split_kind_metric(name) or ("", "")
     neighbours: list[ChartLine] = []
     for other_name in divide_by_kind(whole_name, summary["metrics"]):
         neighbours += _list_chart_lines(summary, other_name, statistic)[1]

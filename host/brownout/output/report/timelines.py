@@ -1,4 +1,4 @@
-"""Draws the report's timelines: client operations, faults, and one lane per board. `curves.py` has the other charts.
+"""Draws the report's timelines: latencies, faults, and one lane per board. `curves.py` has the other charts.
 
 Each function takes a run and returns SVG, or None if there is no data. They share one time axis, so that an outage
 can be followed down the page. Must not judge: the verdict names the evidence.
@@ -22,7 +22,7 @@ from ...checkers.analysis.timeline.mishaps import STALL_KINDS
 from ...checkers.analysis.timeline.run_index import BROKER_KINDS, POWER_OFF_KINDS
 from ...config.faults.kinds import CABLE_KINDS, FLICKER_KINDS
 from ...history.evidence_types import EvidenceType, evidence_type
-from ...history.types import FaultRecord, FaultStage, Operation, Outcome
+from ...history.types import FaultRecord, FaultStage
 from ...measuring.metrics.run_database import RunDatabase
 from ...protocols.votes import DECISION, PROPOSAL, ordered_vote_names
 from ..story.clock import RunClock
@@ -67,45 +67,6 @@ def run_time_scale(run: Run) -> AxisScale:
 
 
 # Client operations.
-
-
-def operations_chart(run: Run) -> Markup | None:
-    """Operations by the time they were invoked, stacked by outcome."""
-    operations = run.history.operations
-    if not operations:
-        return None
-    scale = run_time_scale(run)
-    column_count = 120
-    width = (CHART_WIDTH - RIGHT_MARGIN - LEFT_GUTTER) / column_count
-    bins: list[dict[str, int]] = [defaultdict(int) for _ in range(column_count)]
-    for operation in operations:
-        index = min(column_count - 1, int((scale(operation.invoked_ns / 1e9) - LEFT_GUTTER) / width))
-        bins[max(0, index)][_outcome_label(operation)] += 1
-    max_count = max(sum(outcome_counts.values()) for outcome_counts in bins)
-    height, top, bottom = 136.0, 18.0, 112.0
-    parts = [draw_fault_shading(run, scale, top, bottom), svg.time_axis(scale, top, bottom)]
-    for tick in AxisScale(0, max_count, 0, 1).ticks(3):
-        y = bottom - (bottom - top) * tick / max_count
-        parts.append(svg.text(LEFT_GUTTER - 8, y + 4, svg.format_tick(tick), "tick", "end"))
-    for index, outcome_counts in enumerate(bins):
-        y, from_s = bottom, scale.value_at(LEFT_GUTTER + index * width)
-        for outcome in ("done", "refused", "open"):
-            if outcome_counts[outcome]:
-                bar_height = (bottom - top) * outcome_counts[outcome] / max_count
-                y -= bar_height
-                title = f"{scale.name_moment(from_s)}: {outcome_counts[outcome]} {outcome}"
-                parts.append(
-                    svg.rectangle(
-                        LEFT_GUTTER + index * width + 0.5, round(y, 1), width - 1, round(bar_height, 1), outcome, title
-                    )
-                )
-    return svg.chart(height, "Client operations over time, by outcome", parts)
-
-
-def _outcome_label(operation: Operation) -> str:
-    if operation.outcome is Outcome.INFO:
-        return "open"
-    return "refused" if operation.outcome is Outcome.FAIL and operation.status != "mismatch" else "done"
 
 
 def latency_chart(run: Run) -> Markup | None:

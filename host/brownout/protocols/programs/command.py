@@ -18,6 +18,7 @@ from ...util.toml_keys import (
     BOOLEAN,
     CAMPAIGN_FILE,
     PATH,
+    TABLE,
     TEXTS,
     TableKeys,
     declare,
@@ -28,7 +29,8 @@ from ...util.toml_keys import (
 )
 from ...util.toml_reader import TomlTable, short_repr
 from .. import registry
-from .lines import DEFAULT_STORE_BYTES, MAX_STORE_BYTES, is_valid_name
+from ..operations import LOG_OPERATIONS, NEEDS
+from .lines import DEFAULT_STORE_BYTES, MAX_STORE_BYTES, MODEL_OPERATIONS, is_valid_name
 from .maelstrom import TOPOLOGIES
 
 MAX_SHEBANG_BYTES = 256  # the number of bytes that Linux reads to find a script's interpreter
@@ -63,6 +65,34 @@ def _read_custom_operations(table: TomlTable, key: str) -> tuple[str, ...]:
 
 
 @dataclass(frozen=True)
+class Declaration:
+    """What a program says about one operation, as a protocol does in its row of OPERATIONS."""
+
+    # fmt: off
+    needs: str = declare(one_of(NEEDS),
+        "which other boards it needs; see [parts of a protocol](protocol-api.md#parts-of-a-protocol)", "")
+    again: bool | None = declare(BOOLEAN,
+        "whether a client may repeat a request that got no answer; by default only that of a model", None)
+    may_stay_busy: bool = declare(BOOLEAN, "if true, it is normal that no board serves it for long", False)
+    # fmt: on
+
+    def to_table(self) -> dict[str, Any]:
+        """Without the defaults."""
+        return {key: value for key, value in vars(self).items() if value != getattr(Declaration, key)}
+
+
+DECLARATION_KEYS = TableKeys(CAMPAIGN_FILE, "[program.declare.OPERATION]",
+    "For `lines`: what one operation of the program needs, and how clients treat it.",
+    keys_of(Declaration))  # fmt: skip
+Declarations = tuple[tuple[str, Declaration], ...]  # each with the name of its operation
+
+
+def _read_declarations(table: TomlTable, key: str) -> Declarations:
+    tables = table.get_table(key)
+    return tuple((name, Declaration(**DECLARATION_KEYS.read(tables.get_table(name)))) for name in tables.values)
+
+
+@dataclass(frozen=True)
 class Program:
     """run: the command and its arguments. folder: the working directory, as an absolute path."""
 
@@ -89,6 +119,8 @@ class Program:
         DEFAULT_STORE_BYTES)
     only_leader_answers: bool = declare(BOOLEAN,
         "if true, boards other than the leader may ignore clients, which otherwise fails the check `answers`", False)
+    declare: Declarations = declare(TABLE.read_by(_read_declarations),
+        'for `lines`: a table for each operation that says more about itself: `arm = { needs = "majority" }`', ())
     # fmt: on
 
     @cached_property
@@ -144,7 +176,9 @@ class Program:
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> Program:
-        return cls(**{**document, "run": tuple(document["run"]), "operations": tuple(document.get("operations", ()))})
+        lists = {key: tuple(document.get(key, ())) for key in ("run", "operations")}
+        declarations = tuple((name, Declaration(**entry)) for name, entry in document.get("declare", ()))
+        return cls(**{**document, **lists, "declare": declarations})
 
 
 PROGRAM_KEYS = TableKeys(CAMPAIGN_FILE, "[program]",
@@ -161,7 +195,10 @@ def read_program(table: TomlTable) -> Program:
     program = replace(program, folder=str(folder.resolve()))
     if program.same and program.speaks == MAELSTROM:
         raise table.make_error("same", "Maelstrom nodes report no digests", 'with speaks = "lines"')
-    for key in ("operations", "store_bytes"):
+    known_names = (*program.operations, *LOG_OPERATIONS, *MODEL_OPERATIONS)
+    for name in (name for name, _ in program.declare if name not in known_names):
+        raise table.make_error("declare", f"{short_repr(name)} is no operation", ", ".join(known_names))
+    for key in ("operations", "store_bytes", "declare"):
         if program.speaks == MAELSTROM and getattr(program, key) != getattr(Program, key):
             raise table.make_error(key, "does not apply to Maelstrom nodes", 'with speaks = "lines"')
     for key in ("latency_ms", "topology"):

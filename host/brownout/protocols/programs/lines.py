@@ -26,6 +26,11 @@ MAX_BODY_BYTES = 25_600
 MAX_EVENT_BYTES = 400
 REPLY_CHUNK_BYTES = 64  # how much of an answer fits in one reply
 MAX_CHUNKS = 1023
+# The operations of workload models, other than put, get and cas.
+MODEL_OPERATIONS = (
+    *("add", "read", "append", "next", "echo", "txn"),
+    *("send", "poll", "commit_offsets", "list_committed_offsets", "acquire", "release"),
+)
 
 
 @dataclass(frozen=True)
@@ -91,10 +96,11 @@ EFFECTS = {
     ),
     "digest": LineSpec((), '{"digest":"any text"}', "Summarises the board's state, to check that all boards converge."),
     "holds": LineSpec(
-        ("version", "writer"),
+        ("version", "writer", "kind"),
         '{"holds":"k1","version":3}',
         "Says that the board now has this update, for exact [convergence metrics](../concepts/convergence.md). "
-        "`version` is 1 by default, and `writer` breaks ties. After a boot, repeat it for what you had stored.",
+        "`version` is 1 by default, `writer` breaks ties, and `kind` names the kind of data. After a boot, repeat it "
+        "for what you had stored.",
     ),
     "observe": LineSpec(
         (),

@@ -20,22 +20,18 @@ from .. import registry
 from ..hooks import OBSERVE_KEY
 from ..operations import LOG_OPERATIONS
 from . import journal_store, lines
-from .command import Program
-from .lines import Effect, split_answer_into_replies
+from .command import Declarations, Program
+from .lines import MODEL_OPERATIONS, Effect, split_answer_into_replies
 from .processes import get_or_start_process, register_program
 
 PROGRAM = "program"
 PROGRAM_KIND = 180  # the number of its message and its event; its operations are numbered from 180 too
 MESSAGES = ((PROGRAM_KIND, "program_said", "number:u piece:u pieces:u body:b"),)
 EVENTS = ((PROGRAM_KIND, lines.TELL_EVENT, "name:k fields:b"),)
-# The operations of workload models, other than put, get and cas.
-MODEL_OPERATIONS = (
-    *("add", "read", "append", "next", "echo", "txn"),
-    *("send", "poll", "commit_offsets", "list_committed_offsets", "acquire", "release"),
-)
+LOG_OPERATION_IDS = schema.PUT, schema.GET, schema.CAS
 FIRST_OPERATION = 180
 FIRST_CUSTOM_OPERATION = 1 << 16  # the first number for the operations that a campaign lists in [program]
-OPERATIONS = tuple(
+OPERATIONS: tuple[tuple[int, str, dict[str, Any]], ...] = tuple(
     (number, f"program_{name}", {"means": name, "weight": 0})
     for number, name in enumerate(MODEL_OPERATIONS, FIRST_OPERATION)
 )
@@ -52,7 +48,7 @@ class ProgramReplica:
     """A program on one board, from one boot to the next."""
 
     kinds = (PROGRAM_KIND,)
-    operations: tuple[int, ...] = (schema.PUT, schema.GET, schema.CAS, *(row[0] for row in OPERATIONS))
+    operations: tuple[int, ...] = (*LOG_OPERATION_IDS, *(row[0] for row in OPERATIONS))
 
     def __init__(self, node: Any, stored: Any) -> None:
         self.node = node
@@ -175,7 +171,8 @@ class ProgramReplica:
         elif "tell" in effect:
             self._emit_program_event(**effect)
         elif "holds" in effect:
-            node.holds(effect["holds"], int(effect.get("version", 1)), int(effect.get("writer", 0)))
+            kind = [effect["kind"]] if "kind" in effect else []  # the firmware of a stored run may know no kinds
+            node.holds(effect["holds"], int(effect.get("version", 1)), int(effect.get("writer", 0)), *kind)
         elif "observe" in effect:
             if type(effect["observe"]) is not dict:
                 raise TypeError("an observation has to be an object")
@@ -230,15 +227,15 @@ def register_program_protocol(program: Program | None) -> None:
     """Registers this program and the `program` protocol, so that boards in this process can run it."""
     if program is not None:
         register_program(program)
-        registry.register_host_protocol(
-            PROGRAM,
-            _protocol_with_custom_operations(program.operations) if program.operations else sys.modules[__name__],
-        )
+        module = sys.modules[__name__]
+        if program.operations or program.declare:
+            module = _protocol_with_custom_operations(program.operations, program.declare)
+        registry.register_host_protocol(PROGRAM, module)
 
 
 @cache
-def _protocol_with_custom_operations(operation_names: tuple[str, ...]) -> ModuleType:
-    """Returns this protocol with a program's own operations. Clients use put, get and cas only if a model does."""
+def _protocol_with_custom_operations(operation_names: tuple[str, ...], declarations: Declarations) -> ModuleType:
+    """Returns this protocol with a program's own operations. With any, put, get and cas need a model."""
     definitions = [(f"program_{model_name}", {"means": model_name, "weight": 0}) for model_name in LOG_OPERATIONS]
     definitions += [(name, {"means": name if name in MODEL_OPERATIONS else ""}) for name in operation_names]
     rows = (
@@ -249,9 +246,11 @@ def _protocol_with_custom_operations(operation_names: tuple[str, ...]) -> Module
         ),
         *((number, *row) for number, row in enumerate(definitions, FIRST_CUSTOM_OPERATION)),
     )
+    declared = {name: declaration.to_table() for name, declaration in declarations}
+    rows = tuple((number, name, about | declared.get(about["means"] or name, {})) for number, name, about in rows)
 
     class Replica(ProgramReplica):
-        operations = tuple(row[0] for row in rows)
+        operations = (*(() if operation_names else LOG_OPERATION_IDS), *(row[0] for row in rows))
 
     module = ModuleType(__name__)
     vars(module).update(

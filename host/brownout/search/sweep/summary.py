@@ -40,7 +40,7 @@ from ...history.study_folder import (
     write_table,
 )
 from ...measuring.comparing.run_summary import (
-    MAIN_METRICS,
+    list_main_metrics,
     metric_label,
     summarise_mean,
     summarise_runs,
@@ -77,7 +77,7 @@ def write_study_tables(study: Study, store: ResultStore) -> dict[str, Any]:
         "keys": list(cells[0]["values"]),
         "against": spec.against,
         "main_metrics": list(spec.metrics)
-        or [name for name in dict.fromkeys((*spec.formulas, *own_metrics, *MAIN_METRICS)) if name in names]
+        or [name for name in dict.fromkeys((*spec.formulas, *own_metrics, *list_main_metrics(names))) if name in names]
         or names[:1],
         "metrics": {name: labels.get(name) or metric_label(name) for name in names},
         "own_metrics": own_metrics,
@@ -185,7 +185,8 @@ def _list_errors_ms(row: RunRow) -> dict[str, float]:
 
 
 def _iter_fault_rows(study: Study, store: ResultStore, summaries: Sequence[Any]) -> Iterator[list[Any]]:
-    columns = list_fault_columns(has_names=True)
+    rows = (row for cell in study.cells for row in store.read_rows(cell.fingerprint, study.seeds))
+    columns = list_fault_columns((fault for row in rows for fault in row.faults), has_names=True)
     yield [*summaries[0]["values"], "seed", *columns]
     for cell, summary in zip(study.cells, summaries, strict=True):
         for row in store.read_rows(cell.fingerprint, study.seeds):

@@ -67,6 +67,7 @@ class Programs(Subject, CampaignPart, PlanPart):
     def format_table(self) -> str:
         values = {**asdict(self.program), "operations": self.program.operations or None}
         values["only_leader_answers"] = self.program.only_leader_answers or None
+        values["declare"] = {name: declaration.to_table() for name, declaration in self.program.declare} or None
         return format_table("[program]", values)
 
     def with_paths_from(self, campaign: Campaign, folder: Path) -> Campaign:

@@ -87,6 +87,9 @@ class MarkerAgreement:
     def shows_updates(self) -> bool:
         return True
 
+    def has_kinds(self) -> bool:
+        return False
+
     def is_promised(self, state: str) -> bool:
         return True
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Container, Hashable, Iterable, Iterator, Mapping
 from functools import cached_property
 from itertools import pairwise
 from typing import Any, NamedTuple
@@ -78,6 +78,15 @@ class Holdings:
         """Notes that the board has lost all that it held."""
         self._life_starts_ns[board].append(at_ns)
         self._lives[board].append({})
+
+    def select(self, keys: Container[str]) -> Holdings:
+        """The timeline of only these keys, with the doubts of the whole. It has no states."""
+        part = Holdings(self._boards)
+        part.updates = [update for update in self.updates if update.key in keys]
+        part.blind_periods_ns, part._life_starts_ns = self.blind_periods_ns, self._life_starts_ns
+        for board, lives in self._lives.items():
+            part._lives[board] = [{key: series for key, series in life.items() if key in keys} for life in lives]
+        return part
 
     def _life_at(self, board: str, at_ns: int) -> Mapping[str, VersionSeries]:
         return self._lives[board][bisect_right(self._life_starts_ns[board], at_ns) - 1]

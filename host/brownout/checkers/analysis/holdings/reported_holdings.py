@@ -10,7 +10,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 
-from ....history.held_versions import HELD_KIND, read_held_version
+from ....history.held_versions import HELD_KIND, read_held_version, read_kind
 from ..timeline.board_lives import CLOCK_SLACK_NS, NEVER_NS
 from ..timeline.run_index import RunIndex
 from ..timeline.timeline import Timeline
@@ -20,6 +20,7 @@ HELD_KINDS = frozenset((HELD_KIND,))
 DIGEST_KINDS = frozenset(("digest",))
 Version = tuple[int, int]  # version, writer
 NO_VERSION = (-1, 0)
+MAX_KINDS, OTHER_KIND = 8, "other"
 
 
 def build_reported_holdings(run: RunIndex, timeline: Timeline) -> Holdings | None:
@@ -75,6 +76,18 @@ def build_reported_holdings(run: RunIndex, timeline: Timeline) -> Holdings | Non
     if _do_digests_contradict(run, fingerprints):
         holdings.blind_periods_ns.append((-NEVER_NS, NEVER_NS))
     return holdings
+
+
+def divide_by_kind(holdings: Holdings) -> dict[str, Holdings]:
+    """Kind of data -> its timeline. Empty if no update has a kind. OTHER_KIND has those without, and too many kinds."""
+    keys_by_kind: dict[str, set[str]] = defaultdict(set)
+    for key in dict.fromkeys(update.key for update in holdings.updates):
+        kind = read_kind(key)
+        keys_by_kind[kind if kind in keys_by_kind or len(keys_by_kind) < MAX_KINDS else ""].add(key)
+    if not any(keys_by_kind):
+        return {}
+    keys_by_kind[OTHER_KIND] |= keys_by_kind.pop("", set())
+    return {kind: holdings.select(keys) for kind, keys in sorted(keys_by_kind.items()) if keys}
 
 
 def _iter_untraced_writes(run: RunIndex, timeline: Timeline) -> Iterator[tuple[int, int]]:

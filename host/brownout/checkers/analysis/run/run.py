@@ -18,17 +18,20 @@ from brownout_node.core import schema
 from ....config.campaign.file import CheckLimits
 from ....config.faults.kinds import kinds_where
 from ....history.examination import whole_history
+from ....history.held_versions import HELD_KIND
 from ....history.types import EXAMINATION_KEY, BoardEvent, History, Operation, Outcome
+from ....protocols.operations import NEEDS_MAJORITY, NEEDS_NONE
 from ....protocols.registry import PROTOCOLS, filter_protocols
 from ..holdings.digest_holdings import build_digest_holdings
 from ..holdings.gossip_spread import SpreadMeter
 from ..holdings.holdings import Holdings, build_log_holdings
 from ..holdings.mirror_holdings import build_mirror_holdings
-from ..holdings.reported_holdings import build_reported_holdings
+from ..holdings.reported_holdings import build_reported_holdings, divide_by_kind
 from ..holdings.state_part import StatePart
 from ..holdings.store_holdings import build_store_holdings
+from ..service.client_request import Request
 from ..service.downtime import ServiceReach
-from ..service.waiting import GOSSIP, LOG, Waits, find_requests
+from ..service.waiting import DOWNTIME_OF, GOSSIP, LOG, Waits, find_requests, select_group
 from ..stats.interval_index import IntervalIndex, RunningMaximum
 from ..stats.totals import add_up_stretches
 from ..timeline import unplanned
@@ -163,6 +166,12 @@ class Run(RunIndex):
         shown = StatePart.of(self.subject).measure_state(self, self.timeline)
         return shown or self._make_meter(reported) or next(filter(None, own_states), None)
 
+    @cached_property
+    def kind_stores(self) -> dict[str, SpreadMeter]:
+        """The part of `own_store` for each kind of data that `holds` names. Empty if it names none."""
+        parts = divide_by_kind(self.own_store.holdings) if self.own_store and self.by_kind.get(HELD_KIND) else {}
+        return {kind: SpreadMeter(holdings, self.timeline, self.ended_ns) for kind, holdings in parts.items()}
+
     def own_state(self, protocol: str) -> SpreadMeter | None:
         """What each board held in a user's own protocol; None unless the boards reported each change of its digest."""
         if protocol not in self._own_states:
@@ -193,25 +202,31 @@ class Run(RunIndex):
         """How long clients waited, for the operations of the log and for those of gossip."""
         requests_by_class = find_requests(self, self.timeline, may_read_alone=self.may_serve_reads_alone)
         # Stakes move the weights, so that the roster no longer says who has a majority.
-        needs_majority = self.has_log and not self.by_kind.get("staked")
-        notice_ns = self.setting("resend_ms") * 1_000_000 if self.has_log else 0
-        earliest_ends_ns = {outage.fault: self.date_end(outage).earliest_ns for outage in self.outages}
-        reaches = {
-            LOG: ServiceReach(
-                self.timeline,
-                self.ended_ns,
-                self.weights,
-                needs_majority=needs_majority,
-                has_one_log=self.has_log,
-                notice_ns=notice_ns,
-                earliest_ends_ns=earliest_ends_ns,
-            ),
-            GOSSIP: ServiceReach(self.timeline, self.ended_ns, earliest_ends_ns=earliest_ends_ns),
-        }
+        needs = NEEDS_MAJORITY if self.has_log and not self.by_kind.get("staked") else ""
         return {
-            name: Waits(requests, self.timeline.delays, reach=reaches[name], judged_time=self.judged_time)
-            for name, requests in requests_by_class.items()
+            LOG: self._make_waits(requests_by_class[LOG], needs, has_one_log=self.has_log),
+            GOSSIP: self._make_waits(requests_by_class[GOSSIP], NEEDS_NONE),
         }
+
+    @cached_property
+    def group_waits(self) -> dict[str, Waits]:
+        """The same for each group of a user's operations, by the name of its downtime. They are among those of LOG."""
+        return {
+            DOWNTIME_OF + group["name"]: self._make_waits(select_group(self.waits[LOG].requests, group), group["needs"])
+            for group in self.manifest.operation_groups
+        }
+
+    def _make_waits(self, requests: list[Request], needs: str, *, has_one_log: bool = False) -> Waits:
+        reach = ServiceReach(
+            self.timeline,
+            self.ended_ns,
+            None if needs == NEEDS_NONE else self.weights,
+            needs=needs,
+            has_one_log=has_one_log,
+            notice_ns=self.setting("resend_ms") * 1_000_000 if has_one_log else 0,
+            earliest_ends_ns={outage.fault: self.date_end(outage).earliest_ns for outage in self.outages},
+        )
+        return Waits(requests, self.timeline.delays, reach=reach, judged_time=self.judged_time)
 
     @property
     def may_serve_reads_alone(self) -> bool:
@@ -220,9 +235,10 @@ class Run(RunIndex):
         return self.subject.may_serve_reads_alone or (promises_progress and not self.has_log)
 
     def add_up_longest_downtime_ns(self, name: str) -> int:
-        """The longest downtime of the operations of LOG or GOSSIP, from time 0 until the end of this piece."""
+        """The longest downtime of the operations of LOG, GOSSIP or a group, from time 0 until the end of this piece."""
         span_ns = max(self.zero_ns, self.piece.from_ns), min(self.measured_until_ns, self.piece.until_ns)
-        return add_up_stretches(self.piece, f"{name} outage", self.waits[name].outages_ns, *span_ns).longest_ns
+        waits = (self.waits | self.group_waits)[name]
+        return add_up_stretches(self.piece, f"{name} outage", waits.outages_ns, *span_ns).longest_ns
 
     # The timeline's answers about deadlines, under the names that users' checks know.
 

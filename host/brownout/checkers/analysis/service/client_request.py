@@ -22,6 +22,7 @@ class Request(NamedTuple):
     served_try_ns: int | None = None  # when the try was sent that was served
     is_write: bool = False  # it carries a value
     is_probe: bool = False  # as in Operation
+    status: str = ""
 
     @property
     def latency(self) -> Duration:

@@ -19,6 +19,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from ....protocols.operations import NEEDS_ALL
 from ..stats.interval_index import Span
 from ..timeline.link_faults import CUT, DOUBTFUL, HOST
 from ..timeline.timeline import Period, Timeline
@@ -61,7 +62,7 @@ class ServiceReach:
     """The view of the timeline that one class of requests has.
 
     weights: each board's vote, if an answer may need other boards; None if any board answers by itself.
-    needs_majority: no answer is possible without more than half of the weight.
+    needs: NEEDS_MAJORITY or NEEDS_ALL, if no answer is possible without that much of the weight.
     has_one_log: a request that waits at one board would have waited at any other.
     notice_ns: how long a board may take to notice that others have returned.
     earliest_ends_ns: fault -> the earliest moment at which it may have ended.
@@ -73,7 +74,7 @@ class ServiceReach:
         end_ns: int,
         weights: Mapping[str, int] | None = None,
         *,
-        needs_majority: bool = False,
+        needs: str = "",
         has_one_log: bool = False,
         notice_ns: int = 0,
         earliest_ends_ns: Mapping[str, int] | None = None,
@@ -83,7 +84,7 @@ class ServiceReach:
         self._timeline = timeline
         self._end_ns = end_ns
         self._weights = weights
-        self._needs_majority = needs_majority
+        self._needs = needs
         self._has_one_log = has_one_log
         self._reach_by_start: dict[int, Reach] = {}
 
@@ -109,7 +110,10 @@ class ServiceReach:
         useful_boards = frozenset.intersection(*(reach.useful_boards for reach in reaches))
         if self._has_one_log or useful_boards <= tried_boards or len(tried_boards) >= ENOUGH_BOARDS:
             return from_ns, until_ns
-        return None
+
+        # Where no board could have answered, none has to be tried.
+        dark_periods = [piece for piece in failures if piece.board is None]
+        return max(join_evidence(dark_periods, ()), key=lambda span: span[1] - span[0], default=None)
 
     def _iter_waits(self, request: Request, served_ns: Sequence[int]) -> Iterator[Evidence]:
         """Each try counts until any request is served, or until its board is no longer a useful one.
@@ -193,7 +197,8 @@ class ServiceReach:
         in_majority = frozenset(
             board for board in reachable if 2 * group_weights[period.contacts[board]] > total_weight
         )
-        is_dark = self._needs_majority and not in_majority
+        has_all = any(group_weights[period.contacts[board]] == total_weight for board in reachable)
+        is_dark = bool(self._needs) and not (has_all if self._needs == NEEDS_ALL else in_majority)
         return Reach((in_majority or reachable) - unreliable, is_dark)
 
 

@@ -17,7 +17,7 @@ from ....config.campaign.workload import ONSET_ANSWER_COUNT, ONSET_LEAD_S, ONSET
 from ....consistency.workloads.model import STRONG
 from ....history.fault_dates import Dated
 from ....history.types import Operation, Outcome
-from ....protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
+from ....protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, OperationGroup
 from ..stats.distribution import Duration
 from ..stats.interval_index import IntervalIndex, Span, subtract_spans
 from ..timeline.board_lives import NEVER_NS
@@ -29,6 +29,7 @@ from .client_request import Request
 from .downtime import Evidence, ServiceReach, join_evidence
 
 LOG, GOSSIP = "log", "gossip"  # one board answers a gossip operation by itself; all others count as the log's
+DOWNTIME_OF = "downtime of "  # and the name of a group of operations
 REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
 RETURN_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may show that service has not returned
@@ -50,13 +51,25 @@ def find_requests(run: RunIndex, timeline: Timeline, *, may_read_alone: bool = F
     may_mismatch_alone = may_read_alone and run.plan.workload.consistency not in (None, STRONG)
     for operation in run.history.operations:
         request = _read_request(operation, min(operation.invoked_ns + timeout_ns, run.ended_ns), timeline)
-        request = request._replace(is_write=operation.value is not None, is_probe=operation.is_probe)
+        request = request._replace(
+            is_write=operation.value is not None, is_probe=operation.is_probe, status=operation.status or ""
+        )
         if operation.operation in read_names or (may_mismatch_alone and operation.status == "mismatch"):
             request = request._replace(shows_service=False)
         if not timeline.delays.is_empty:
             request = request._replace(touched_by=timeline.delays.mark(request.latency, request.planned_ns).touched_by)
         requests[GOSSIP if operation.operation in gossip_names else LOG].append(request)
     return {name: sorted(class_requests, key=lambda request: request[:5]) for name, class_requests in requests.items()}
+
+
+def select_group(requests: Iterable[Request], group: OperationGroup) -> list[Request]:
+    """Its requests among those of LOG. `refused` is about the data here, so it neither begins nor ends an outage."""
+    own_requests = [request for request in requests if request.name in group["operations"]]
+    counts_reads = bool(group["needs"]) or not any(request.is_write for request in own_requests)
+    return [
+        request._replace(shows_service=(counts_reads or request.shows_service) and request.status != "refused")
+        for request in own_requests
+    ]
 
 
 def _find_read_names(run: RunIndex, gossip_names: Container[str]) -> set[str]:
