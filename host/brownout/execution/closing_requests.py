@@ -11,6 +11,7 @@ from random import Random
 
 from ..config.campaign.workload import PlannedOperation, WorkloadPlan
 from ..protocols.operations import OperationContext
+from ..protocols.registry import bundled_operations
 
 FIRST_PAUSE_S, MAX_PAUSE_S, PAUSE_GROWTH = 0.04, 0.4, 1.5
 
@@ -37,9 +38,21 @@ def choose_closing_keys(plan: WorkloadPlan) -> dict[str, str]:
     listed_forms = {entry.operation for entry in plan.operations if entry.value is not None}
     # Each takes the key that has been left alone for longest, so that it hides no damage of the last faults.
     last_uses_s = {entry.key: entry.at_s for entry in sorted(plan.operations, key=lambda entry: entry.at_s)}
-    return {
+    keys_by_name = {
         entry.operation: entry.key
         for entry in sorted(plan.operations, key=lambda entry: -last_uses_s[entry.key])
         if not (entry.operation in listed_forms and plan.operation_spec(entry.operation).form)
         and not plan.operation_spec(entry.operation).after
     }
+
+    # A user's operation that no random load makes may not take a generated value, so one of the load's stands in.
+    usual_names = [name for name in plan.mix if not plan.operation_spec(name).after]
+    for name in [name for name in keys_by_name if usual_names and _takes_only_listed_values(plan, name)]:
+        key = keys_by_name.pop(name)
+        keys_by_name = keys_by_name or {usual_names[0]: key}
+    return keys_by_name
+
+
+def _takes_only_listed_values(plan: WorkloadPlan, name: str) -> bool:
+    spec = plan.operation_spec(name)
+    return spec.is_write and not (spec.weight or name in plan.mix or name in bundled_operations())

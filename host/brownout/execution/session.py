@@ -145,7 +145,8 @@ class RunSession(BaseSession):
         self._declare_own_operations()
         self._awaited_writes: set[str] = set()  # without an examination, one of these has to show progress
         if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
-            names = {entry["operation"] for entry in plan.workload.get("operations", ())} or plan.workload["mix"]
+            load = WorkloadPlan.from_json(plan.workload)
+            names = choose_closing_keys(load) if load.operations else load.mix
             self._awaited_writes = {name for name in names if operation_definition(name).is_write}
         self._serves_only_gossip = all(
             entry["operation"] in GOSSIP_OPERATIONS for entry in plan.workload.get("operations", ())

@@ -8,6 +8,7 @@ from random import Random
 import brownout
 import pytest
 from brownout.errors import UsageError
+from brownout.history.folder import load_history
 from brownout.measuring.metrics.fault_summary import read_sample
 from brownout.measuring.metrics.figures import measure_run
 from brownout.measuring.metrics.metric_table import metric_label
@@ -211,3 +212,14 @@ def test_lab_shows_that_a_request_was_repeated(row, ending, tmp_path):
         call = lab.send("b1", "elect")
         call.wait()
         assert repr(call).endswith(ending)
+
+
+@pytest.mark.parametrize("others", [[], ["elect"]])
+def test_closing_requests_invent_no_value_for_an_operation_without_weight(others, tmp_path):
+    campaign = write_campaign(tmp_path, {}, "", [('{"needs": "none"}', '{"weight": 0}')])
+    with brownout.Lab(campaign, rig="sim", seed=1, out=tmp_path) as lab:
+        assert lab.request("b1", "announce", value="3").ok and all(lab.request("b1", name).ok for name in others)
+        lab.power.cycle("b2")
+    operations = load_history(lab.result.folder).operations
+    assert [one.value for one in operations if one.operation == "announce"] == ["3"]
+    assert operations[-1].operation == "elect" and lab.result.verdict == "valid"
