@@ -34,7 +34,8 @@ class DrawnRecovery:
         self.counts = {} if packed is None else dict(codec.unpack(_ROWS, packed)[0])
         for key in sorted(self.counts):
             node.holds(key, self.counts[key])
-        self.written_ms = self.beat_count = self.added = 0
+        self.written_ms = self.beat_count = 0
+        self.true_count = int(bytes(stored.get(_JOURNAL + 1) or b"0").decode())
         self.last_beats = {}  # peer -> (its number, when it came)
         self.lacking = {}  # peer -> (since when, the key, the count)
         node.set_timer("beat", 13 * node.board, self._beat)
@@ -64,7 +65,13 @@ class DrawnRecovery:
         before = self.counts.get(key, 0)
         after = node.clock.now() * 8 + node.board if self.way == NEVER_REPAIRS else before + amount
         self._keep(key, after)
-        self.added, self.written_ms = self.added + amount, node.now_ms
+        self.written_ms = node.now_ms
+        if self.way == FORGETS:
+            # Only to report the flaw, it keeps the count that it should have begun with.
+            if before < self.true_count:
+                node.emit(FLAW, (node.board,))
+            self.true_count = after
+            node.persist(_JOURNAL + 1, str(after).encode())
         node.send(schema.ALL, WRITE, (key, before, after))
 
     def on_message(self, source, kind, fields):
@@ -83,11 +90,7 @@ class DrawnRecovery:
         is_busy = self.way == WAITS_FOR_LULL and node.now_ms - self.written_ms < LULL_MS
         if self.way != NEVER_REPAIRS and not is_busy:
             for key, count in rows:
-                # Its own count from before a restart swallows what it has added since, or is swallowed by it.
-                if self.way == FORGETS and key == node.board and self.added and count > self.counts[key]:
-                    node.emit(FLAW, (source,))
                 self._keep(key, count)
-            self.added = 0 if node.board in dict(rows) else self.added
         self._watch_lag(source, number, hears, rows)
 
     def _watch_lag(self, source, number, hears, rows):

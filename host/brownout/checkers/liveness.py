@@ -11,6 +11,7 @@ from functools import cache
 
 from ..consistency.workloads import operation_definition
 from ..history.finding_kinds import FindingKind, Remedy
+from ..history.held_versions import LOG, MIRROR
 from ..history.manifest import MessageStorm
 from ..history.types import Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS
@@ -19,8 +20,9 @@ from .analysis.run.run import Run, implied_next_height
 from .analysis.service.waiting import find_served_try_ns, list_tries
 from .analysis.stats.interval_index import Span, duration_excluding_ns, subtract_spans
 from .analysis.timeline.board_lives import NEVER_NS
+from .convergence import report_missed_heals
 from .dead_operations import list_undue_operations, report_dead_operations
-from .evidence import Findings, step
+from .evidence import Findings, deadline, step
 
 WRONG = (
     "after the last fault, no operation succeeded within `progress_within_s` of the first attempt, or a voter did "
@@ -58,6 +60,8 @@ def _check_any_progress(run: Run, findings: Findings) -> Check:
     findings.metrics |= metrics
     if run.has_log:
         _check_voters_caught_up(run, findings)
+        _check_awaited_logs(run, findings)
+    report_missed_heals(run, findings, MIRROR, *[LOG] * run.has_log)
     first_ok_s = findings.metrics.get("first_ok_after_heal_s")
     since = "the last heal" if run.outages or not run.plan.workload.operations else "the start"
     summaries = [] if first_ok_s is None else [f"an operation succeeded {first_ok_s:.2f} s after {since}"]
@@ -218,6 +222,27 @@ def select_writes(run: Run, operations: Iterable[Operation]) -> list[Operation]:
 def _was_decided(operation: Operation) -> bool:
     """Whether the log decided the operation. A cas that found another value needed a decision too."""
     return operation.finished_ns is not None and (operation.outcome is Outcome.OK or operation.status == "mismatch")
+
+
+def _check_awaited_logs(run: Run, findings: Findings) -> None:
+    """Checks that the voters caught up while the run waited for that. By its end, the load has stopped."""
+    outages = {outage.fault: outage for outage in run.outages}
+    for missed in run.manifest.missed_heals:
+        voters = [board for board in missed["boards"] if board in run.voters]
+        if missed["state"] != LOG or not voters or not missed["faults"] or not outages.keys() >= {*missed["faults"]}:
+            continue
+        healed_ns = max(run.timeline.date_recovery(outages[fault]).latest_ns for fault in missed["faults"])
+        until_ns = healed_ns + round(missed["waited_s"] * 1e9)
+        others = [outage for outage in run.outages_in(healed_ns, until_ns) if outage.fault not in missed["faults"]]
+        if not others and run.timeline.find_deadline_ns(healed_ns, run.progress_ns) <= until_ns:
+            findings.wrong(
+                f"{join_names(voters)} had not caught up with the log {missed['waited_s']:.1f} s after"
+                f" {join_names(missed['faults'])}; the limit is {run.progress_ns / 1e9:g} s",
+                *(outages[fault].applied for fault in missed["faults"]),
+                causes=[deadline(healed_ns, run.progress_ns, "progress_within_s")],
+                kind=FindingKind.LATE,
+                board=voters[0],
+            )
 
 
 def _check_voters_caught_up(run: Run, findings: Findings) -> None:

@@ -263,8 +263,11 @@ class ProgressChecker:
                 )
                 return False
         if doubt is not None:
-            findings.open(doubt[0], remedy=doubt[1])
+            self._report_doubt(findings, *doubt)
         return is_unseen
+
+    def _report_doubt(self, findings: Findings, detail: str, remedy: str) -> None:
+        findings.open(detail, remedy=remedy)
 
     def _describe_stall(self, from_ns: int, until_ns: int, start_ns: int, end_ns: int) -> str:
         """start_ns, end_ns: of the time in which progress was due."""
@@ -412,6 +415,11 @@ class GroupProgressChecker(ProgressChecker):
         boards = {self._board} if self._board else members
         has_asked_all = boards <= {request.board for request in requests} and len(requests) >= MIN_STALLED_REQUESTS
         return has_asked_all and not self._was_answered(requests[0].at_ns, requests[-1].at_ns)
+
+    def _report_doubt(self, findings: Findings, detail: str, remedy: str) -> None:
+        """The probes stay with a board that serves, so it is usual that nobody asks another one for long."""
+        if not self._board:
+            super()._report_doubt(findings, detail, remedy)
 
     def _was_answered(self, from_ns: int, until_ns: int) -> bool:
         """Whether a board gave an answer about the data in that time. It may have been the only one that could."""

@@ -466,7 +466,9 @@ class RunSession(BaseSession):
         if filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
             height = cluster_state.decided_height
             cluster_state.wait_until(lambda: cluster_state.decided_height > height, timeout_s)
-            self._has_progressed = cluster_state.decided_height > height or not self.workload.plan.operations_per_s
+            # The load may all go to a user's protocol beside the log.
+            has_served = cluster_state.decided_height > height or self._last_served_ns >= since_ns
+            self._has_progressed = has_served or not self.workload.plan.operations_per_s
         elif self.workload.plan.has_load and not is_until_served:
             initial_ok_count, deadline_ns = self.ok_count, self.testbed.now_ns() + int(timeout_s * 1e9)
             while self.ok_count == initial_ok_count and self.testbed.now_ns() < deadline_ns:

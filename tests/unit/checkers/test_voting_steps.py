@@ -20,7 +20,6 @@ protocols = ["membership", "vote"]
 clients = 2
 operations_per_s = 12.0
 mix = { put = 1 }
-quiet_heals = 0
 [[fault]]
 kind = "split"
 shape = "halves"

@@ -319,6 +319,8 @@ def add_part_columns(columns: Iterable[str], faults: Sequence[Figures]) -> list[
     """The parts of a user's protocol take the place of the columns that would blur them into one."""
     downtimes, catch_ups = (list_part_figures(faults, prefix) for prefix in (DOWNTIME_OF, CATCH_UP_OF))
     replacements = {RECOVERY: [RECOVERY, *catch_ups]}
+    if catch_ups and not any("own_catch_up" in row for row in faults):  # otherwise the store is a built-in one
+        replacements["store catch-up"] = []
     if downtimes and not keeps_log(faults):
         replacements |= {ONSET_DOWNTIME: [], "log downtime": downtimes}
     elif downtimes:
@@ -379,6 +381,8 @@ def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:
         (f"{phase} {row['fault']} {row['kind']}", row[phase]) for row in faults for phase in ALL_PHASES if phase in row
     ]
     columns = {name_column(name, overall.get("has_log", True)): cell for name, cell in PERIOD_COLUMNS.items()}
+    if list_part_figures(faults, DOWNTIME_OF):
+        columns.pop("downtime", None)  # it would blur the groups into one
     return _build_table("period", [("whole run", overall), *labelled], columns)
 
 
