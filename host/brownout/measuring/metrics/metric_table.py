@@ -11,8 +11,17 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
+from ...checkers.analysis.service.waiting import DOWNTIME_OF
 from ...config.faults.kinds import KINDS
-from .fault_summary import FAILOVER_COMMIT, FAILOVER_TAKEOVER, FAULT_SPREAD, FAULT_WRITE, LEADERLESS, ONSET_DOWNTIME
+from .fault_summary import (
+    CATCH_UP_OF,
+    FAILOVER_COMMIT,
+    FAILOVER_TAKEOVER,
+    FAULT_SPREAD,
+    FAULT_WRITE,
+    LEADERLESS,
+    ONSET_DOWNTIME,
+)
 
 # What gives a metric a sample: each fault, each stretch of time between the faults, or only the whole run. An extreme
 # also has one value in a run, which a single slow case can move.
@@ -133,9 +142,10 @@ METRICS = {
 # fmt: on
 OPERATION = Metric("latency of {}", "ms", STRETCH, LATENCY, statistics=("p90", "p99"))  # `operation_put_ms`, and so on
 # The metrics of the parts of a user's protocol, by the beginning of their names: `downtime_of_arm_ms`, and so on.
+# Here `by_kind` begins with the word that comes before the kind of fault in a name.
 PART_METRICS = {
-    "downtime_of_": _of_faults("downtime of {} during a fault", "", "during", "downtime of {} during"),
-    "catch_up_of_": _of_faults("catch-up of {} after a heal", "", "after", "catch-up of {} after"),
+    "downtime_of_": _of_faults("downtime of {} during a fault", DOWNTIME_OF + "{}", "during", "downtime of {} during"),
+    "catch_up_of_": _of_faults("catch-up of {} after a heal", CATCH_UP_OF + "{}", "after", "catch-up of {} after"),
     "spread_of_": Metric("spread of {} to all boards", "ms", RUN, SPREAD, statistics=("mean", "p90", "p99")),
 }
 _PART_PATTERN = re.compile(rf"({'|'.join(PART_METRICS)})(\w+)_ms")
@@ -161,7 +171,7 @@ def _find_whole_metric(name: str) -> Metric | None:
     metric, by_kind = PART_METRICS[part[1]], None
     if metric.by_kind:
         by_kind = f"{part[1]}{part[2]}_{metric.by_kind[0]}_{{}}_ms", metric.by_kind[1].format(part[2]) + " {}"
-    return replace(metric, words=metric.words.format(part[2]), by_kind=by_kind)
+    return replace(metric, words=metric.words.format(part[2]), figure=metric.figure.format(part[2]), by_kind=by_kind)
 
 
 def _find_kind_texts(name: str) -> tuple[str, str] | None:
