@@ -83,9 +83,7 @@ def _report_storm(storm: MessageStorm, findings: Findings) -> None:
 
 def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
     """Checks that an operation that began after `since_ns` succeeded in time."""
-    ignored_operations = set(() if run.plan.workload.model else SINGLE_BOARD_OPERATIONS)
-    if run.manifest.operation_groups:
-        ignored_operations |= list_undue_operations(run)
+    ignored_operations = _list_ignored_operations(run)
     cluster_operations = [
         operation for operation in run.history.operations if operation.operation not in ignored_operations
     ]
@@ -177,6 +175,12 @@ def _check_progress(run: Run, findings: Findings, since_ns: int) -> None:
             setting="progress_within_s",
             remedy=Remedy.RAISE_LIMIT,
         )
+
+
+def _list_ignored_operations(run: Run) -> set[str]:
+    """Those that show no progress, and those that say that they need more boards than are left."""
+    names = set(() if run.plan.workload.model else SINGLE_BOARD_OPERATIONS)
+    return names | list_undue_operations(run) if run.manifest.operation_groups else names
 
 
 def _find_first_tries_ns(operations: Iterable[Operation]) -> dict[str, int]:

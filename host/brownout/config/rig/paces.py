@@ -6,8 +6,9 @@ from typing import NamedTuple
 
 
 class Pace(NamedTuple):
-    """boot_s: from power until a program can start. load_s: to load the protocols and open the journal.
+    """The times of one kind of board.
 
+    boot_s: from power until a program can start. load_s: to load the protocols and open the journal.
     join_s: from then until the board can reach its broker. program_ms, erase_ms: one write and one erase of its flash.
     """
 

@@ -36,7 +36,7 @@ class Inquiry:
 
 
 class UnservedOperations(RequestSource):
-    """dead_names: the operations that got no answer until their deadline."""
+    """The source of those requests. dead_names: the operations that got no answer until their deadline."""
 
     def __init__(self, loop: RequestLoop) -> None:
         super().__init__(loop)

@@ -12,7 +12,10 @@ from brownout.history.folder import load_history
 from brownout.measuring.metrics.fault_summary import read_sample
 from brownout.measuring.metrics.figures import measure_run
 from brownout.measuring.metrics.metric_table import metric_label
+from brownout.verdicts import check_history
+from brownout.verdicts.streaming.stored import judge_in_pieces
 from cli_runner import run_brownout
+from long_campaigns import cut_at_random, iter_differences
 from sim_runner import find_check, run_on_sim
 
 SOURCE = (Path(__file__).parents[3] / "support" / "drawn_parts.py").read_text(encoding="utf-8")
@@ -223,3 +226,19 @@ def test_closing_requests_invent_no_value_for_an_operation_without_weight(others
     operations = load_history(lab.result.folder).operations
     assert [one.value for one in operations if one.operation == "announce"] == ["3"]
     assert operations[-1].operation == "elect" and lab.result.verdict == "valid"
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize(
+    ("outage_ms", "verdict"), [(2000, "valid"), pytest.param(FOR_EVER_MS, "invalid", marks=pytest.mark.long)]
+)
+def test_pieces_of_a_long_run_agree_with_the_whole(outage_ms, verdict, tmp_path):
+    faults = CUT + CUT.replace("at_s = 1.5", "at_s = 40")
+    campaign = write_campaign(tmp_path, {"votes_outage_ms": outage_ms}, faults, rate_per_s=3, duration_s=80)
+    folder = brownout.run(brownout.read_campaign(campaign), brownout.load_rig("sim"), 1, tmp_path).folder
+    whole, pieced = check_history(load_history(folder)), judge_in_pieces(folder, should_cut=cut_at_random(1))
+    assert pieced["pieces"] > 1 and whole["verdict"] == verdict
+    assert [check["verdict"] for check in pieced["checks"]] == [check["verdict"] for check in whole["checks"]]
+    if verdict == "valid":
+        paths = [difference[0] for difference in iter_differences(whole, pieced)]
+        assert [path for path in paths if "parts" in path or "by_kind" in path] == []
