@@ -10,6 +10,7 @@ from typing import Any
 
 from ..history.finding_kinds import FindingKind
 from ..history.types import BoardEvent, Check
+from ..protocols.registry import list_event_fields
 from ..util.plurals import format_count
 from . import durability, register
 from .analysis.run.run import Run
@@ -81,7 +82,8 @@ def grows(run: Run, event: str, field: str, *, by: str = "") -> Check:
 def _judge_missing_event(run: Run, event: str, field_names: Sequence[str], findings: Findings) -> Check:
     """A campaign is meant to exercise its whole protocol, but a test that drives the boards may use only a part."""
     detail, undeclared = f"no board reported {event}", describe_undeclared_name(run, EVENT, event)
-    declared_fields = None if undeclared else VerdictPart.of(run.subject).list_event_fields(run, event)
+    is_declared = event in (VerdictPart.of(run.subject).list_declared_names(run, EVENT) or ())
+    declared_fields = list_event_fields(event) if is_declared else None
     if run.plan.is_driven and declared_fields is not None:
         for name in field_names:
             _require_field(event, name, declared_fields)

@@ -447,6 +447,12 @@ def list_event_names(protocols: Collection[str]) -> list[str]:
     return sorted({row[1] for row in EVENTS.values()} - absent_events)
 
 
+def list_event_fields(event: str) -> list[str] | None:
+    """None if no protocol declares that event."""
+    rows = (row for row in EVENTS.values() if row[1] == event)
+    return next(([column.partition(":")[0] for column in row[2].split()] for row in rows), None)
+
+
 def bundled_operations() -> set[str]:
     """The names of all operations that the firmware has."""
     PROTOCOLS.load_all()

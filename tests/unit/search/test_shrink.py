@@ -158,7 +158,7 @@ def test_only_listed_operations_are_executed() -> None:
         ('operation = "put"', 'operation = "putt"', ("operation[0].operation", "did you mean", "put")),
         ("at_s = 1.5", "at_s = 2.5", ("operation[3].at_s", "0 to 2")),
         ('operation = "delete"', 'operation = "delete"\nvalue = "x"', ("operation[3].value", "unknown key")),
-        ("client = 2", "client = 32", ("operation[2].client", "1 to 31")),
+        ("client = 2", "client = 32", ("operation[2].client", "0 to 31")),
         ("voters = 3", "voters = 3\n[workload]\nclients = 2", ("workload.clients", "operation_timeout_s")),
         ('["b2"]', '["b2", "b2"]', ("operation[0].boards", "twice")),
     ],

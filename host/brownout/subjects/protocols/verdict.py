@@ -27,10 +27,6 @@ class ReplicasVerdict(Replicas, VerdictPart):
             return list(registry.protocol_operations(protocols))
         return registry.list_event_names(protocols)
 
-    def list_event_fields(self, run: Run, event: str) -> list[str] | None:
-        rows = (row for row in registry.EVENTS.values() if row[1] == event)
-        return next(([column.partition(":")[0] for column in row[2].split()] for row in rows), None)
-
     def were_boards_idle(self, run: Run) -> bool:
         if not run.by_kind or not ROUTINE_EVENTS.issuperset(run.by_kind):
             return False

@@ -49,10 +49,6 @@ class VerdictPart(SubjectPart):
         """Those that a user's check can ask for; None if its boards declare none. sort: EVENT or OPERATION."""
         return None
 
-    def list_event_fields(self, run: Run, event: str) -> Sequence[str] | None:
-        """Those of a declared event; None if its boards declare none."""
-        return None
-
     def were_boards_idle(self, run: Run) -> bool:
         """Whether the record shows that no board did anything but boot."""
         return False
