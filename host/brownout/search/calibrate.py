@@ -325,7 +325,8 @@ def read_saved_delays(rig_file: str) -> SimSpec | None:
 
 def calibrated_rig_text(rig: Rig, spec: SimSpec, comment: str) -> str:
     """Returns the text of a rig file with this [sim] table."""
-    sim_table = {name: getattr(spec, name) for name in SimSpec.__dataclass_fields__ if name != "model"}
+    names = (name for name in SimSpec.__dataclass_fields__ if name not in ("model", "pace_of"))
+    sim_table = {name: getattr(spec, name) for name in names}
     rig_table = {"name": "calibrated", "bed": rig.bed, "description": comment[:400]}
     support = {kind: str(rig.support[kind]) for kind in KINDS if kind in rig.support}
     return "\n".join(

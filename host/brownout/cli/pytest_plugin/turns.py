@@ -35,6 +35,6 @@ def _hold_turn(config: pytest.Config) -> Iterator[None]:
     import portalocker
 
     # The workers' temporary folders have one parent. The lock ends with the file, also if a worker is killed.
-    with (Path(config.option.basetemp).parent / LOCK_FILE).open("a") as lock_file:
+    with (Path(config.option.basetemp).parent / LOCK_FILE).open("ab") as lock_file:
         portalocker.lock(lock_file, portalocker.LOCK_EX)
         yield

@@ -89,7 +89,7 @@ VALUES = (
     *(["proposal"], "proposal", "24:0a:c4:00:00:01", "b2", ["b1>b2"], [{"name": "b1>b2", "lost_for_ms": 5}]),
     *(["reset"], ["cat"], [["b1"], ["b2"]], [["b1"], ["b3"]], {"put": 1}, {"b1": 1}, {"k": [1, 2]}, {"line": "x"}),
     *({"a": ["b2"], "b": ["b1"]}, {"every_s": 1, "text": "t"}, {"b1": {"client_id": "x"}}, {"broker restart": "x"}),
-    *({"line": "(?P<value>x)"}, {"b2": ["b1"]}, [{"at_s": 1, "text": "t"}]),
+    *({"line": "(?P<value>x)"}, {"b2": ["b1"]}, [{"at_s": 1, "text": "t"}], {"put": {"needs": "all"}}),
     [{"between": ["b1", "b2"], **dict.fromkeys(LINK_KEYS.without("between"), 5)}],
 )
 
