@@ -49,6 +49,7 @@ for_s = 1.4
         ("txn-list-append", SPLIT, ("heartbeats",)),
     ],
 )
+@pytest.mark.schedule_only
 def test_shared_file_makes_link_fault_unproven(tmp_path, model, fault, arguments):
     check = check_faults(tmp_path, model, fault, *arguments)
     assert check["verdict"] == "unknown"
