@@ -46,6 +46,7 @@ for_s = 0.2
     return run(read_campaign(path), load_rig("virtual"), 1, folder / "runs").document
 
 
+@pytest.mark.schedule_only
 def test_cut_kills_process_and_preserves_store(tmp_path: Path) -> None:
     boot_log = tmp_path / "lives"
     report = run_shell_program(
