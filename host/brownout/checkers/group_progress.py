@@ -8,6 +8,7 @@ from functools import cached_property
 from ..history.types import Operation
 from ..protocols.operations import DATA_ANSWERS, NEEDS_NONE, OperationGroup
 from .analysis.run.run import Run
+from .analysis.service.waiting import find_last_failure_ns
 from .evidence import Findings
 from .liveness import select_writes
 from .progress import ProgressChecker, Request
@@ -50,6 +51,15 @@ class GroupProgressChecker(ProgressChecker):
         boards = {self._board} if self._board else members
         has_asked_all = boards <= {request.board for request in requests} and len(requests) >= MIN_STALLED_REQUESTS
         return has_asked_all and not self._was_answered(requests[0].at_ns, requests[-1].at_ns)
+
+    def _may_have_ended_by(self, waiting: Sequence[Request], end_ns: int, until_ns: int) -> bool:
+        """A group may not be asked for long. So a board that owed an answer must have failed after the deadline."""
+        for request in waiting:
+            span_ns = end_ns - 1, find_last_failure_ns(request.operation) + 1
+            is_owed = span_ns[1] > end_ns and request.board in self._lasting_quorums.members(*span_ns)
+            if is_owed and self._lasting_quorums.can_serve_clients(request.board, *span_ns):
+                return False
+        return True
 
     def _report_doubt(self, findings: Findings, detail: str, remedy: str) -> None:
         """The probes stay with a board that serves, so it is usual that nobody asks another one for long."""

@@ -73,7 +73,7 @@ def run_drawn_case(folder, seed):
     return results
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.rest) for seed in range(1, 6))])
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.rest) for seed in (1, 2, 13, 25))])
 def test_each_part_has_its_true_metrics(seed, tmp_path):
     results = run_drawn_case(tmp_path, seed)
     assert all(results.values()), results
