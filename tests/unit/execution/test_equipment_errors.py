@@ -51,6 +51,7 @@ LEFT_OUT = {
     "it only waits, and a gateway that is away ends the wait without an error": "wait_for_held_events",
     "it reads only the host's own counts": "WearingBoards",
     "it raises only if no majority can work": "check_standing",
+    "only `observe` in a test calls it, and the test gets the error": "request_state_page",
 }
 LEFT_OUT_NAMES = {name for names in LEFT_OUT.values() for name in names.split()}
 OPERATIONS = sorted(
