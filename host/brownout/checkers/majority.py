@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from ..history.types import Check, Verdict
 from .analysis.run.run import Run
+from .evidence import Findings
 from .group_progress import iter_group_checkers
 from .progress import ProgressChecker
 
@@ -23,8 +24,14 @@ WRONG = (
 
 
 def check(run: Run) -> Check:
-    result = ProgressChecker(run).check(iter_group_checkers(run))
+    result = ProgressChecker(run).check(_create_findings(run), iter_group_checkers(run))
     if result.verdict is Verdict.INVALID or not run.may_serve_reads_alone:
         return result
-    writes_result = ProgressChecker(run, counts_only_writes=True).check()  # reads may have hidden a stall
+
+    # Reads may have hidden a stall.
+    writes_result = ProgressChecker(run, counts_only_writes=True).check(_create_findings(run))
     return writes_result if writes_result.verdict is Verdict.INVALID else result
+
+
+def _create_findings(run: Run) -> Findings:
+    return Findings("majority", run.piece)

@@ -71,9 +71,9 @@ class ProgressChecker:
             if until_ns - from_ns >= self._run.progress_ns
         )
 
-    def check(self, group_checkers: Iterable[ProgressChecker] = ()) -> Check:
+    def check(self, findings: Findings, group_checkers: Iterable[ProgressChecker] = ()) -> Check:
         """group_checkers: their stalls are reported in the same check."""
-        run, findings = self._run, Findings("majority", self._run.piece)
+        run = self._run
         unseen_count = sum(checker.judge_stalls(findings) for checker in (*group_checkers, self))
         if run.has_log:
             report_lagging_voters(run, self._lasting_quorums, findings)
