@@ -14,8 +14,8 @@ from __future__ import annotations
 from ..history.types import Check, Verdict
 from .analysis.run.run import Run
 from .evidence import Findings
-from .group_progress import iter_group_checkers
-from .progress import ProgressChecker
+from .majority_groups import iter_group_checkers
+from .majority_stalls import ProgressChecker
 
 WRONG = (
     "although a [quorum](../reference/rules.md#rules-of-progress) was connected, requests made no progress for "

@@ -15,7 +15,7 @@ SOURCES_OF_THE_TIMELINE = {"find_fault_excuses", "find_link_faults", "find_misha
 READERS = {
     "they judge or describe the faults themselves": "faults fault_timing lasting kind_results reconnects"
     " blind_spots causes world_faults",
-    "a proven fault makes boards owe something": "voting sites promises membership progress leaks lockstep wraps"
+    "a proven fault makes boards owe something": "voting sites promises membership majority_stalls leaks lockstep wraps"
     " retained_commands check_breaker check_hand_over lost_values",
     "they ask whether the run had, or still has, any fault": "convergence liveness dead_operations",
     "they date the calm before a fault, or before its late copies": "differences shown_holdings eventually",

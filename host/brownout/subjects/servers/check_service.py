@@ -19,7 +19,7 @@ from typing import NamedTuple
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.timeline.stretches import overlaps_of
 from ...checkers.evidence import Findings, deadline
-from ...checkers.progress import MIN_STALLED_WRITES
+from ...checkers.majority_stalls import MIN_STALLED_WRITES
 from ...checkers.quorums import QuorumTimeline
 from ...checkers.service import ATTEMPT_NS, DROPS_WINDOW_NS, MIN_UNANSWERED, MIN_WAIT_NS, Silence
 from ...consistency.workloads.model import end_time_ns, ok_operations

@@ -11,7 +11,7 @@ from .analysis.run.run import Run
 from .analysis.service.waiting import find_last_failure_ns
 from .evidence import Findings
 from .liveness import select_writes
-from .progress import ProgressChecker, Request
+from .majority_stalls import ProgressChecker, Request
 
 MIN_STALLED_REQUESTS = 3  # of a group, even if they went to every board
 
