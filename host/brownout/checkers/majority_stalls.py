@@ -46,7 +46,7 @@ class Request:
 
 
 class ProgressChecker:
-    """needs: by default what the protocol promises as a whole."""
+    """Judges the stalls of one class of requests. needs: by default what the protocol promises as a whole."""
 
     def __init__(self, run: Run, counts_only_writes: bool = False, needs: str = "") -> None:
         self._run, self._counts_only_writes = run, counts_only_writes

@@ -16,7 +16,9 @@ QUOTED_LINE_COUNT = 3
 
 @dataclass
 class Line:
-    """text: as the run records it. printed: the same with the prompt before it, and the blanks after it.
+    """One line of a board's console.
+
+    text: as the run records it. printed: the same with the prompt before it, and the blanks after it.
 
     read_length: how much of `printed` was read while the line was unfinished.
     skip_reason: why `expect` no longer reads it.

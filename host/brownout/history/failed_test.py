@@ -15,7 +15,9 @@ FAILED_TEST = "failed_test.json"
 
 @dataclass(frozen=True)
 class FailedTest:
-    """place: FILE:LINE in the user's code, and source: that statement. Both are empty if it had ended by then.
+    """What a run keeps of the pytest test that has failed in it.
+
+    place: FILE:LINE in the user's code, and source: that statement. Both are empty if it had ended by then.
 
     at_s: when it failed, on the clock of the run's report. None if the boards were not running at that time.
     actions: (time, text) for each call until then, except for the `omitted_action_count` earliest.

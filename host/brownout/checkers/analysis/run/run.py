@@ -217,6 +217,7 @@ class Run(RunIndex):
         }
 
     def _make_waits(self, requests: list[Request], needs: str, *, has_one_log: bool = False) -> Waits:
+        earliest_ends_ns = {outage.fault: self.date_end(outage).earliest_ns for outage in self.outages}
         reach = ServiceReach(
             self.timeline,
             self.ended_ns,
@@ -224,7 +225,7 @@ class Run(RunIndex):
             needs=needs,
             has_one_log=has_one_log,
             notice_ns=self.setting("resend_ms") * 1_000_000 if has_one_log else 0,
-            earliest_ends_ns={outage.fault: self.date_end(outage).earliest_ns for outage in self.outages},
+            earliest_ends_ns=earliest_ends_ns,
         )
         return Waits(requests, self.timeline.delays, reach=reach, judged_time=self.judged_time)
 
