@@ -49,7 +49,8 @@ def test_trailing_garbage_is_rejected_unless_valid_cbor(garbage: bytes, extra_fi
     except MessageError:
         return
     assert fields == PING_FIELDS
-    assert len(cbor2.loads(data)) == 8 + extra_field_count  # it was CBOR to its end
+    # It was CBOR to its end. A board skips a field that it does not know, and so never decodes its text.
+    assert len(cbor2.loads(data, str_errors="replace")) == 8 + extra_field_count
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import statistics
 from pathlib import Path
 
 import pytest
@@ -30,7 +31,8 @@ def test_only_the_median_lies_between_measured_values() -> None:
 def test_percentile_covers_requested_fraction_of_values(values: list[float]) -> None:
     values.sort()
     for percent in (50, 90, 99):
-        assert percentile(values, percent) in values
+        # The median of an even number of values is the mean of the middle two.
+        assert percentile(values, percent) in ([pytest.approx(statistics.median(values))] if percent == 50 else values)
         assert sum(value <= percentile(values, percent) for value in values) * 100 >= percent * len(values)
 
 
