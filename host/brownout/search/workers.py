@@ -1,7 +1,7 @@
 """Runs the tasks of a search or a study in this process, on all cores, or on a Dask cluster.
 
-A job is a function that can be pickled; it takes one task and returns its result. Results come in any order. Must not
-import the firmware, since a new process chooses its firmware here.
+A job is a function that can be pickled; it takes one task and returns its result. Must not import the firmware, since
+a new process chooses its firmware here.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, as_completed, wait
+from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from contextlib import ExitStack
+from functools import partial
+from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -22,15 +24,16 @@ from ..errors import UsageError, extra_install_command
 from ..execution.recording.firmware import is_imported, select_firmware
 from ..util.operating_system import count_usable_cores
 
-TASKS_PER_WORKER = 3  # tasks in flight for each of the other workers
+TASKS_PER_WORKER = 2  # unfinished tasks for each worker: one that it runs, and one that it can begin at once
 DASK_TIMEOUT_S = 10  # for a scheduler to answer
 Job = Callable[[Any], Any]
+_is_closed = threading.Event()  # in a child: its parent needs no more results
 
 
 class Workers(Protocol):
-    """`close` cancels the tasks that have not begun."""
+    """Results come in the order of their tasks, or else as soon as they are there. `close` ends unfinished tasks."""
 
-    def results(self, tasks: Iterator[Any]) -> Iterator[Any]: ...
+    def results(self, tasks: Iterator[Any], in_order: bool = True) -> Iterator[Any]: ...
 
     def close(self) -> None: ...
 
@@ -49,51 +52,80 @@ class InProcessWorker:
     def __init__(self, job: Job) -> None:
         self._job = job
 
-    def results(self, tasks: Iterator[Any]) -> Iterator[Any]:
+    def results(self, tasks: Iterator[Any], in_order: bool = True) -> Iterator[Any]:
         return map(self._job, tasks)
 
     def close(self) -> None:
         """There is nothing to cancel."""
 
 
+def _collect_results(
+    submit: Callable[[Any], Future[Any]], tasks: Iterator[Any], worker_count: int, in_order: bool
+) -> Iterator[Any]:
+    """A result that waits for its turn does not count as unfinished, so one long task keeps no other worker idle."""
+    unreported: list[Future[Any]] = []
+    while True:
+        unfinished = [future for future in unreported if not future.done()]
+        submitted = list(map(submit, itertools.islice(tasks, TASKS_PER_WORKER * worker_count - len(unfinished))))
+        unreported += submitted
+        if not unreported:
+            return
+        if ready := next(filter(Future.done, unreported[:1] if in_order else unreported), None):
+            unreported.remove(ready)
+            yield ready.result()
+        else:
+            wait(unfinished + submitted, return_when=FIRST_COMPLETED)
+
+
 class ProcessPoolWorkers:
-    """Uses fresh interpreters, and this process too unless they import another firmware."""
+    """Uses fresh interpreters. This process only hands out tasks, since it could not do so while it ran one."""
 
     def __init__(self, job: Job, process_count: int, firmware: Path | None = None) -> None:
-        self._job = job
-        self._takes_part = firmware is None
-        self._child_count = process_count - self._takes_part
         context = multiprocessing.get_context("spawn")
-        self._pool = ProcessPoolExecutor(self._child_count, context, _prepare_child, (firmware,))
+        child_end, self._lifeline = context.Pipe(duplex=False)
+        self._pool = ProcessPoolExecutor(process_count, context, _prepare_child, (firmware, child_end))
+        self._job, self._process_count = job, process_count
 
-    def results(self, tasks: Iterator[Any]) -> Iterator[Any]:
-        running: set[Future[Any]] = set()
-        for task in tasks:
-            are_children_busy = len(running) >= self._child_count * TASKS_PER_WORKER
-            if are_children_busy and self._takes_part:
-                yield self._job(task)
-            else:
-                running.add(self._pool.submit(self._job, task))
-            if are_children_busy:
-                done, running = wait(running, 0 if self._takes_part else None, FIRST_COMPLETED)
-                yield from (future.result() for future in done)
-        yield from (future.result() for future in as_completed(running))
+    def submit(self, task: Any) -> Future[Any]:
+        return self._pool.submit(_run_task, self._job, task)
+
+    def results(self, tasks: Iterator[Any], in_order: bool = True) -> Iterator[Any]:
+        return _collect_results(self.submit, tasks, self._process_count, in_order)
 
     def close(self) -> None:
+        self._lifeline.close()
         self._pool.shutdown(wait=True, cancel_futures=True)
 
 
-def _prepare_child(firmware: Path | None) -> None:
+def _prepare_child(firmware: Path | None, lifeline: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches every process on the terminal; the parent handles it
-    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    threading.Thread(target=_end_with_parent, args=(lifeline,), daemon=True).start()
     if firmware is not None:
         stack = ExitStack()
         stack.enter_context(select_firmware(firmware))
         atexit.register(stack.close)
 
 
-def _exit_with_parent() -> None:
-    """The children of a parent that was killed would wait for tasks for ever."""
+def _run_task(job: Job, task: Any) -> Any:
+    """Is interrupted rather than killed, so that the job ends its programs and removes its temporary files."""
+
+    def interrupt_if_closed(*_signal: object) -> None:
+        if _is_closed.is_set():
+            raise KeyboardInterrupt
+
+    signal.signal(signal.SIGINT, interrupt_if_closed)
+    try:
+        interrupt_if_closed()
+        return job(task)
+    finally:
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+
+
+def _end_with_parent(lifeline: Connection) -> None:
+    """Interrupts the task once the parent hangs up. The child of a killed parent would then wait for tasks for ever."""
+    multiprocessing.connection.wait([lifeline])
+    _is_closed.set()
+    os.kill(os.getpid(), signal.SIGINT)
     if parent := multiprocessing.parent_process():
         parent.join()
         os._exit(1)
@@ -113,16 +145,9 @@ class DaskWorkers:
         except (OSError, ValueError, TimeoutError) as error:
             raise UsageError(f"--dask: no scheduler answers at {address!r}: {error}") from None
 
-    def results(self, tasks: Iterator[Any]) -> Iterator[Any]:
-        from distributed import as_completed
-
-        def submit_tasks(count: int) -> list[Any]:
-            return [self._client.submit(self._job, task, pure=False) for task in itertools.islice(tasks, count)]
-
-        completed = as_completed(submit_tasks(TASKS_PER_WORKER * max(1, sum(self._client.nthreads().values()))))
-        for future in completed:
-            yield future.result()
-            completed.update(submit_tasks(1))
+    def results(self, tasks: Iterator[Any], in_order: bool = True) -> Iterator[Any]:
+        submit = partial(self._client.get_executor(pure=False).submit, self._job)
+        return _collect_results(submit, tasks, max(1, sum(self._client.nthreads().values())), in_order)
 
     def close(self) -> None:
         self._client.close()

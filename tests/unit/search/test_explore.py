@@ -27,7 +27,6 @@ from brownout.protocols.registry import single_board_config
 from brownout.search import endings, themes
 from brownout.search.explore import ExplorationResult, SeedResult, explore_seeds, plan_seed, try_seed
 from brownout.search.swarm import MAX_FAULTY_S, MAX_LEARNERS, PROGRESS_TIMEOUT_S, REROUTE_TIMEOUT_S, draw_swarm_run
-from brownout.search.workers import TASKS_PER_WORKER
 from brownout.util import resources
 from cli_runner import BROWNOUT_ARGV
 from hypothesis import example, given, settings
@@ -119,8 +118,7 @@ def test_parallel_and_dask_searches_match_serial(tmp_path: Path) -> None:
     from distributed import LocalCluster  # as long to import as all the rest, and all workers import this file
 
     campaign = load_campaign(str(write_small_campaign(tmp_path)))
-    # more than what the other process is given at first: this one tries some as well
-    seeds = range(1, TASKS_PER_WORKER + 3)
+    seeds = range(1, 6)
     serial = explore_seeds(campaign, seeds, SIM_RIG, jobs=1, stop_at_first=False)
     assert search_totals(serial)[0] == len(seeds)
     assert not serial.violations, serial.violations

@@ -181,7 +181,7 @@ def test_killed_study_continues_to_the_same_csv(folder, finished, signal_number,
     arguments = f"{signal_number:d} sweep g.toml --out s --jobs 2 {GRID}".split()
     # A worker that outlived the study would keep these pipes open.
     killed = subprocess.run([sys.executable, "-c", SIGNALLING_SCRIPT, *arguments], cwd=folder, capture_output=True)
-    assert killed.returncode == exit_code and len(killed.stdout.split()) == 1
+    assert killed.returncode == exit_code and len(killed.stdout.split()) == 2
     assert signal_number == signal.SIGKILL or len(read_study(folder / "s")) == 10
     assert signal_number != signal.SIGINT or b"interrupted; ending the current runs" in killed.stderr
     assert "14 of them left" in run_sweep(folder, GRID).stderr

@@ -181,7 +181,7 @@ def _iter_results(
             simulate_run, None if dask_address else folder, firmware, hash_files(list_firmware_files(firmware))
         )
         with closing(start_workers(job, jobs, dask_address, firmware)) as workers:
-            for fingerprint, row in workers.results(tasks):
+            for fingerprint, row in workers.results(tasks, in_order=False):  # so an interrupt loses no finished run
                 if dask_address and not row.is_expected:  # the folder belongs on this machine
                     row = record_run(StudyRun(cells[fingerprint], row.seed), folder)
                 elif not cells[fingerprint].campaign.subject.runs_in_this_process:  # every run reads its files anew
