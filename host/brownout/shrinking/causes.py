@@ -169,7 +169,7 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
         proof = [entry for entry in proof if not entry.get(CHANGE_KEY)]
     shrunk = ShrunkSteps(
         steps=steps,
-        later_steps=later_steps,
+        later_steps=later_steps + narrator.tell_futile_messages(),
         has_needless_arrivals=narrator.has_untold_arrivals,
         lasting_kinds=sorted({fault.kind for fault in draft.campaign.faults}),
         board_count=draft.campaign.boards,

@@ -1,7 +1,7 @@
 """Picks the inputs that change no value and may still be the cause, for the story of a violation. Pure.
 
-There are far too many such inputs to tell them all, so only two sorts are picked: the first message after an absence,
-if the board does nothing with it, and the last input that has put off a timer.
+There are far too many such inputs to tell them all, so only three sorts are picked: the first message after an absence,
+if the board does nothing with it; the last input that has put off a timer; and what stuck boards keep getting.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from .missed_messages import Gap
 from .watch import Line
 
 IGNORED = "nothing changes"
+MAX_FUTILE_KINDS, MAX_FUTILE_OF_KIND = 4, 2
 
 
 def remark_on_ignored_messages(
@@ -47,6 +48,41 @@ def remark_on_ignored_messages(
 def _does_nothing(line: Line) -> bool:
     has_output = line.turn.sent or line.turn.stored or line.events or line.answered
     return not (has_output or line.changed_names or line.has_changed_timers or line.stop)
+
+
+def list_futile_messages(
+    lines: Sequence[Line],
+    since_ns: float,
+    boards: Collection[str],
+    state_names: set[str],
+    is_own: Callable[[Letter], bool],
+) -> list[list[Letter]]:
+    """The messages that have come before, still arrive after since_ns, and then change none of those values.
+
+    Each comes with one letter for every receiver. boards: the failing ones.
+    """
+    arrivals = [(line.turn.received, line) for line in lines if line.turn.received]
+    counts = Counter((letter.link, letter.kind, repr(letter.content)) for letter, _line in arrivals)
+    series: dict[object, list[tuple[Letter, Line]]] = {}
+    for letter, line in arrivals:
+        # A retry may have a new number each time. Only the user's values show whether it is still a retry.
+        is_watched = line.new and (is_own(letter) or isinstance(letter.content, bytes))  # a program's body
+        key = letter.link, letter.kind, repr(letter.content)
+        if counts[key] > 1 or is_watched:
+            series.setdefault(key if counts[key] > 1 else key[:2], []).append((letter, line))
+    futile: dict[str, dict[object, list[Letter]]] = {}  # by type, and then by sender and content
+    for entries in series.values():
+        late = [line for _letter, line in entries if line.at_ns > since_ns]
+        if len(entries) > 1 and late and all(state_names.isdisjoint(line.changed_names) for line in late):
+            last = entries[-1][0]
+            futile.setdefault(last.kind, {}).setdefault((last.sender, repr(last.content)), []).append(last)
+
+    # Heartbeats are futile too. They go over many links, and are short.
+    def rank(letters: list[Letter]) -> tuple[bool, int]:
+        return all(letter.receiver not in boards for letter in letters), -len(letters[0].data)
+
+    kinds = sorted((list(one.values()) for one in futile.values()), key=lambda messages: sum(map(len, messages)))
+    return [one for messages in kinds[:MAX_FUTILE_KINDS] for one in sorted(messages, key=rank)[:MAX_FUTILE_OF_KIND]]
 
 
 def remark_on_postponed_timers(lines: Sequence[Line], boards: Collection[str]) -> None:

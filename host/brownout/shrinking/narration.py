@@ -18,7 +18,7 @@ from ..protocols.registry import PROTOCOLS
 from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes, format_value
 from . import abridging
-from .hidden_steps import remark_on_ignored_messages, remark_on_postponed_timers
+from .hidden_steps import IGNORED, list_futile_messages, remark_on_ignored_messages, remark_on_postponed_timers
 from .input_words import describe_action, describe_content
 from .missed_messages import Gap, MissedMessages
 from .rounds import describe_net_changes, describe_rounds
@@ -192,6 +192,23 @@ class Narrator(InputWatch):
         half, text = MAX_LATER_LINES // 2, f"{omitted_count} further changes follow"
         omission = make_plain_step([], told[half]["at_s"], text, text)
         return [*told[:half], omission, *told[-half:]]
+
+    def tell_futile_messages(self) -> list[ToldStep]:
+        """What boards that have missed a deadline after the steps were still getting by then."""
+        until_s, names = self._violation.in_ending_s, self._observed_names | self._state_names
+        if until_s is None or not self._violation.has_deadline:
+            return []
+        lines = [line for line in self.later_lines if line.at_ns <= until_s * 1e9]
+        if self._own_protocols:
+            lines = [line for line in lines if line.turn.received and self._is_own(line.turn.received)]
+        told, halfway_ns = [], (self.ended_ns + until_s * 1e9) / 2
+        for letters in list_futile_messages(lines, halfway_ns, self._violation.boards, names, self._is_own):
+            label, receivers = f"keeps getting {letters[0].kind}", sorted(letter.receiver for letter in letters)
+            action = label + self._describe_content(letters[0])
+            told.append(make_plain_step(receivers, lines[-1].at_ns / 1e9, label, action))
+            told[-1].update({"sources": [letters[0].sender], "sent_s": told[-1]["at_s"]})
+            told[-1]["effects"] = IGNORED if names else ""  # a program may show no values
+        return told
 
     def _tell_line(self, line: Line, index: int, sent_s: Mapping[Letter, float]) -> ToldStep:
         label, action = self._describe_action(line)

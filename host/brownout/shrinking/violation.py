@@ -25,6 +25,7 @@ class Violation:
     requests: Collection[tuple[Any, Any]]  # the same, each by its client and number
     engine_ns: float
     in_ending_s: float | None  # its time on the clock of the steps, if the boards had to run freely after those
+    has_deadline: bool
 
     @classmethod
     def of(cls, failure: Failure, rule: BrokenRule, first: Mapping[str, Any], *, has_ending: bool) -> Violation:
@@ -41,6 +42,7 @@ class Violation:
             requests={(entry.get("client"), entry["request"]) for entry in operations},
             engine_ns=manifest["began_ns"] + at_s * 1e9,
             in_ending_s=at_s - manifest["steps"]["held_s"] if has_ending else None,
+            has_deadline=any(evidence_type(entry) is EvidenceType.DEADLINE for entry in proof),
         )
 
     def cites_event_of(self, line: Line) -> bool:
