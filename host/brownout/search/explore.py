@@ -46,6 +46,7 @@ from .custom_protocols import (
     list_option_values,
     list_time_options,
 )
+from .dask_workers import DaskWorkers
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .outage_variations import draw_outage_campaign
@@ -392,7 +393,8 @@ def explore_seeds(
     started_s = time.monotonic()
     job = SwarmJob(campaign, rig, stop_at_first, None if time_limit_s is None else started_s + time_limit_s)
     try:
-        with closing(start_workers(job, jobs, dask_address)) as workers:
+        workers = DaskWorkers(job, dask_address, [(campaign, rig)]) if dask_address else start_workers(job, jobs)
+        with closing(workers):
             for batch in workers.results(_seed_batches(seeds, job)):
                 exploration.seconds = time.monotonic() - started_s
                 for result in batch:

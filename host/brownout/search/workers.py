@@ -1,4 +1,4 @@
-"""Runs the tasks of a search or a study in this process, on all cores, or on a Dask cluster.
+"""Runs the tasks of a search or a study in this process, or on all cores. dask_workers.py uses a cluster.
 
 A job is a function that can be pickled; it takes one task and returns its result. Must not import the firmware, since
 a new process chooses its firmware here.
@@ -15,17 +15,14 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from contextlib import ExitStack
-from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any, Protocol
 
-from ..errors import UsageError, extra_install_command
 from ..execution.recording.firmware import is_imported, select_firmware
 from ..util.operating_system import count_usable_cores
 
 TASKS_PER_WORKER = 2  # unfinished tasks for each worker: one that it runs, and one that it can begin at once
-DASK_TIMEOUT_S = 10  # for a scheduler to answer
 Job = Callable[[Any], Any]
 _is_closed = threading.Event()  # in a child: its parent needs no more results
 
@@ -38,10 +35,8 @@ class Workers(Protocol):
     def close(self) -> None: ...
 
 
-def start_workers(job: Job, jobs: int | None, dask_address: str | None, firmware: Path | None = None) -> Workers:
+def start_workers(job: Job, jobs: int | None, firmware: Path | None = None) -> Workers:
     """jobs: the number of processes, or None for all cores. firmware: the folder that they import it from."""
-    if dask_address is not None:
-        return DaskWorkers(job, dask_address)
     process_count = jobs or count_usable_cores()
     if firmware is not None and not is_imported(firmware):
         return ProcessPoolWorkers(job, process_count, firmware)
@@ -59,7 +54,7 @@ class InProcessWorker:
         """There is nothing to cancel."""
 
 
-def _collect_results(
+def collect_results(
     submit: Callable[[Any], Future[Any]], tasks: Iterator[Any], worker_count: int, in_order: bool
 ) -> Iterator[Any]:
     """A result that waits for its turn does not count as unfinished, so one long task keeps no other worker idle."""
@@ -90,7 +85,7 @@ class ProcessPoolWorkers:
         return self._pool.submit(_run_task, self._job, task)
 
     def results(self, tasks: Iterator[Any], in_order: bool = True) -> Iterator[Any]:
-        return _collect_results(self.submit, tasks, self._process_count, in_order)
+        return collect_results(self.submit, tasks, self._process_count, in_order)
 
     def close(self) -> None:
         self._lifeline.close()
@@ -129,25 +124,3 @@ def _end_with_parent(lifeline: Connection) -> None:
     if parent := multiprocessing.parent_process():
         parent.join()
         os._exit(1)
-
-
-class DaskWorkers:
-    """A Dask cluster; its workers need the same version of Brownout installed."""
-
-    def __init__(self, job: Job, address: str) -> None:
-        try:
-            from distributed import Client
-        except ImportError:
-            raise UsageError(f"--dask needs Dask's `distributed`: {extra_install_command('dask')}") from None
-        self._job = job
-        try:
-            self._client = Client(address, timeout=DASK_TIMEOUT_S)
-        except (OSError, ValueError, TimeoutError) as error:
-            raise UsageError(f"--dask: no scheduler answers at {address!r}: {error}") from None
-
-    def results(self, tasks: Iterator[Any], in_order: bool = True) -> Iterator[Any]:
-        submit = partial(self._client.get_executor(pure=False).submit, self._job)
-        return _collect_results(submit, tasks, max(1, sum(self._client.nthreads().values())), in_order)
-
-    def close(self) -> None:
-        self._client.close()

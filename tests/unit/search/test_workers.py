@@ -38,7 +38,7 @@ def list_tasks(folder: Path, count, awaited):
 
 @pytest.fixture
 def workers():
-    with closing(start_workers(run_task, 2, None)) as started:
+    with closing(start_workers(run_task, 2)) as started:
         yield started
 
 

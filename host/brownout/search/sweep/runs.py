@@ -7,7 +7,6 @@ take turns, and all keep their folders. Must not print.
 from __future__ import annotations
 
 import shutil
-import threading
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import replace
@@ -59,6 +58,7 @@ from ...protocols.programs.journal_store import STORE_ADDRESS
 from ...protocols.registry import single_board_config
 from ...util.operating_system import count_usable_cores
 from ...verdicts.degradation import check_degradation, is_degradation_checked
+from ..dask_workers import DaskWorkers
 from ..workers import start_workers
 from .grid import Cell, Study, hash_files, list_firmware_files
 from .read_files import FileChanges, watch_read_files
@@ -71,7 +71,6 @@ SIMULATED_STEP_S = 8e-6
 INTERPRETER_SHARE = 0.005  # CPU seconds for a second of a MicroPython project; see `brownout benchmark own-firmware`
 STEPS_PER_MESSAGE = 12
 GC_OBJECTS_PER_BOARD = 2000  # between two collections; each of them visits the objects of all boards
-_simulator_lock = threading.Lock()  # a Dask worker may have several threads, and a simulation patches the codec
 
 
 class StudyRun(NamedTuple):
@@ -180,7 +179,9 @@ def _iter_results(
         job = partial(
             simulate_run, None if dask_address else folder, firmware, hash_files(list_firmware_files(firmware))
         )
-        with closing(start_workers(job, jobs, dask_address, firmware)) as workers:
+        inputs = ((cell.campaign, cell.rig) for cell in cells.values() if cell.is_simulated)
+        workers = DaskWorkers(job, dask_address, inputs) if dask_address else start_workers(job, jobs, firmware)
+        with closing(workers):
             for fingerprint, row in workers.results(tasks, in_order=False):  # so an interrupt loses no finished run
                 if dask_address and not row.is_expected:  # the folder belongs on this machine
                     row = record_run(StudyRun(cells[fingerprint], row.seed), folder)
@@ -233,7 +234,6 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
     """Runs in a worker. folder: the study's, or None on another machine."""
     _require_firmware_hash(firmware, firmware_hash)
     with (
-        _simulator_lock,
         raise_gc_threshold(GC_OBJECTS_PER_BOARD * run.cell.campaign.boards),
         watch_read_files(run.cell.campaign, folder) as read_files,
     ):
