@@ -165,6 +165,7 @@ def add_project(trial: TrialOptions, paths: Sequence[Path], library: str, board_
     if not board_kind:
         board_kind, board_note = _choose_board(projects)
         notes.append(board_note)
+        trial = replace(trial, other_board=_find_other_board(projects, board_kind))
     for note in notes:
         echo_line(f"note      {note}", err=True)
     under_test = replace(
@@ -200,6 +201,12 @@ def _choose_board(projects: Sequence[Project]) -> tuple[str, str]:
         return kinds[0] if len(kinds) == 1 else "", f"assuming --board {' and '.join(kinds)}"
     guesses = " and ".join(sorted({project.guess_board() for project in projects}))
     return "", f"assuming --board {guesses}; the code does not say, so outages of Wi-Fi are tried on both kinds"
+
+
+def _find_other_board(projects: Sequence[Project], board_kind: str) -> str:
+    """The second kind, if each program that has signs of the chosen one also has signs of that. Else empty."""
+    signs = [boards for project in projects if (boards := project.list_boards())]
+    return signs[0][1] if board_kind and all(len(boards) > 1 for boards in signs) else ""
 
 
 def _choose_settings_files(projects: Sequence[Project]) -> dict[str, str]:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Sequence
-from itertools import chain
+from itertools import chain, takewhile
 from pathlib import Path
 
+from ....history.consoles.tracebacks import FRAME, Frame, list_frames
 from .project import Project, find_start, load_project, parse_source
 from .settings import make_up_json
 
@@ -31,7 +32,10 @@ OLD_ESPNOW_ADVICE = (
 def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) -> str:
     """Returns an empty string if these lines show no such thing."""
     root = find_start(path)[0]
-    for line in reversed(lines):
+
+    # The search ends at the latest exception, since the program has got over any earlier one.
+    for index, line in reversed([*enumerate(lines)]):
+        ends_traceback = index > 0 and lines[index - 1].startswith('  File "') and not line.startswith(" ")
         if match := MISSING_MODULE.search(line):
             return _explain_missing_module(root, match[1], load_project(path, library_source))
         if REFUSED_PEER.search(line):
@@ -41,8 +45,9 @@ def explain_missing_part(path: Path, library_source: str, lines: Sequence[str]) 
         if line.startswith(("SyntaxError", "NameError")):  # before a comment, the mark is taken for a name
             return load_project(path, library_source).describe_byte_order_marks()
         if "ENOENT" in line:
-            return _explain_missing_files(root, load_project(path, library_source))
-        if re.match(r"\w*(?:Error|Exception)\b", line):  # it failed for another reason
+            frames = list_frames(takewhile(FRAME.match, reversed(lines[:index])))
+            return _explain_missing_files(root, load_project(path, library_source), frames)
+        if ends_traceback or re.match(r"\w*(?:Error|Exception)\b", line):  # it failed for another reason
             break
     return ""
 
@@ -69,8 +74,13 @@ def _explain_missing_module(root: Path, module: str, project: Project) -> str:
     )
 
 
-def _explain_missing_files(root: Path, project: Project) -> str:
-    suffixes = {name: suffix for name, suffix in FILE_NAME.findall(project.source) if name not in project.files}
+def _explain_missing_files(root: Path, project: Project, frames: Sequence[Frame]) -> str:
+    """frames: of the error, the innermost first. If one of their lines names a missing file, no other is meant."""
+    texts = [*(_read_line(project, frame) for frame in frames), project.source]
+    missing = (
+        {name: suffix for name, suffix in FILE_NAME.findall(text) if name not in project.files} for text in texts
+    )
+    suffixes = next(filter(None, missing), {})
     if certificates := [name for name, suffix in suffixes.items() if suffix in CERTIFICATE_SUFFIXES]:
         return (
             f"the project lacks a certificate or key: put {', '.join(certificates)} into {root}. An empty file will"
@@ -79,6 +89,11 @@ def _explain_missing_files(root: Path, project: Project) -> str:
     names_text = f", probably {' or '.join(suffixes)}" if suffixes else ""
     advice = f"the project opens a file that it does not contain{names_text}; put that into {root}"
     return advice + "".join(_suggest_contents(project, name) for name in suffixes if name.endswith(".json"))
+
+
+def _read_line(project: Project, frame: Frame) -> str:
+    lines = project.files.get(frame.file.lstrip("/"), b"").splitlines()
+    return b"".join(lines[frame.line - 1 : frame.line]).decode(errors="replace")
 
 
 def _suggest_contents(project: Project, file: str) -> str:

@@ -106,10 +106,13 @@ class Project:
         return COMMENT_LINE.sub("", "\n".join(self.files[name].decode(errors="replace") for name in self.modules))
 
     @property
-    def _own_code(self) -> str:
+    def _own_modules(self) -> list[str]:
         """Without the libraries that have code for every board."""
-        texts = [self.files[name].decode(errors="replace") for name in self.modules]
-        return "\n".join(text for text in texts if not re.search(r"\bplatform\b", text))
+        return [name for name in self.modules if not re.search(rb"\bplatform\b", self.files[name])]
+
+    @property
+    def _own_code(self) -> str:
+        return "\n".join(self.files[name].decode(errors="replace") for name in self._own_modules)
 
     def describe_byte_order_marks(self) -> str:
         """Empty if no module has one. Editors do not show the mark, and the board's error does not name it."""
@@ -120,10 +123,19 @@ class Project:
             " mark (BOM)"
         )
 
+    def list_boards(self) -> list[str]:
+        """The kinds of which its code has signs. The likelier is first: one whose module it cannot do without."""
+        code = COMMENT_LINE.sub("", self._own_code)
+        boards = [board for board, signs in ((ESP32, ESP32_SIGNS), (PICO_W, PICO_SIGNS)) if signs.search(code)]
+        if len(boards) < 2:
+            return boards
+        imports = (entry for name in self._own_modules for entry in _find_imports(name, self.files[name]))
+        needed = {module for module, is_optional in imports if not is_optional}
+        return [PICO_W, ESP32] if "rp2" in needed and needed.isdisjoint(("esp", "esp32", "espnow")) else boards
+
     def find_board(self) -> str:
         """The kind that its code needs. Empty if it could run on either."""
-        code = COMMENT_LINE.sub("", self._own_code)
-        return ESP32 if ESP32_SIGNS.search(code) else PICO_W if PICO_SIGNS.search(code) else ""
+        return next(iter(self.list_boards()), "")
 
     def guess_board(self) -> str:
         """Where the code does not tell, this goes by the README, the comments and the name, which may be wrong."""

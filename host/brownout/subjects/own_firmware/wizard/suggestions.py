@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
+from math import inf
 
 from ....config.rig.health_checks import LINE, MAX_PATTERN_LENGTH, TOPIC, HealthCheckSpec
 from ....errors import UsageError
@@ -26,6 +27,7 @@ MAX_LOCAL_PERIOD_S = 10.0  # a rarer line is not waited for without a network
 MIN_OFFLINE_LINES = 2  # a line that comes so often without a network shows local work
 MIN_LONE_GAP_S = 10.0  # two signs this far apart count as a rhythm; waiting for a third would take long
 MAX_ANSWER_DELAY_S = 0.6
+MAX_POWER_CUT_S = 5.0  # of the one between two boots
 TRACEBACK_LINE = re.compile(r'Traceback \(most recent|\s+File ".*", line \d|Use Ctrl-D to exit|Type "help\(\)"')
 ANY_DECIMAL, ANY_HEX = "-?[0-9.]+", "[0-9a-fA-F]+"
 DECIMAL = re.compile(r"-?\d+(?:\.\d+)?")
@@ -64,6 +66,9 @@ class Suggestion:
     topic_names: dict[str, str] = field(default_factory=dict)  # board -> its name in the topic
     is_answer: bool = False  # it comes right after the host's test messages
     needs_requests: bool = False  # it was not heard before the first of those
+    has_stopped: bool = False  # in an earlier boot, although it still comes in the last
+    delay_s: float = 0.0  # the longest time from a start until it first came
+    last_seen_s: float = 0.0
 
     @property
     def mentions_failure(self) -> bool:
@@ -143,12 +148,14 @@ def build_suggestions(
                 suggestion.periods_s[board] = period_s
                 suggestion.is_answer |= _follows_requests(arrival_times_s, request_times_s)
                 suggestion.needs_requests |= bool(request_times_s) and arrival_times_s[0] > request_times_s[0]
+                _describe_boots(suggestion, arrival_times_s, start_times_s, period_s)
 
-    def rank(candidate: Suggestion) -> tuple[bool, int, bool, bool, bool, float]:
+    def rank(candidate: Suggestion) -> tuple[bool, bool, int, bool, bool, bool, float]:
         is_storing = SAVED_WORDS.search(candidate.example) is not None
         period_s = max(candidate.periods_s.values(), default=0)
         return (
             candidate.mentions_failure,
+            candidate.has_stopped or not candidate.periods_s,
             -len(candidate.periods_s),
             is_storing,
             candidate.health_check[0] == LINE,
@@ -157,6 +164,19 @@ def build_suggestions(
         )
 
     return sorted(suggestions_by_check.values(), key=rank)
+
+
+def _describe_boots(
+    suggestion: Suggestion, arrival_times_s: Sequence[float], start_times_s: Sequence[float], period_s: float
+) -> None:
+    """Adds to the suggestion how soon it came after each start, and whether it lasted until the next."""
+    suggestion.last_seen_s = max(suggestion.last_seen_s, arrival_times_s[-1])
+    for start_s in start_times_s:
+        index = bisect_right(arrival_times_s, start_s)
+        suggestion.has_stopped |= index > 0 and start_s - arrival_times_s[index - 1] > 2 * period_s + MAX_POWER_CUT_S
+    for start_s, next_start_s in pairwise([*start_times_s, inf]):
+        first_s = next((at_s for at_s in arrival_times_s if start_s < at_s < next_start_s), start_s)
+        suggestion.delay_s = max(suggestion.delay_s, first_s - start_s)
 
 
 def _follows_requests(arrival_times_s: Sequence[float], request_times_s: Sequence[float]) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import product
 from pathlib import Path
 
@@ -36,9 +37,8 @@ from ..projects.start_failures import (
     find_start_failure,
 )
 from . import command_topics
-from .control_watch import StoppedWorkingError, find_flood, find_repeated_error, watch_without_faults
+from .control_watch import MAX_WATCH_S, StoppedWorkingError, find_flood, find_repeated_error, watch_without_faults
 from .listening import OutputCapture
-from .processor_budget import BudgetSpentError
 from .suggestions import Suggestion, build_suggestions
 from .survey import Survey
 from .trial_faults import TrialFaults, create_capture
@@ -70,7 +70,8 @@ class TrialOptions:
     is_patient: bool
     under_test: UnderTest  # for its `program` and its `certificate`
     survey: Survey = field(default_factory=Survey)  # of a MicroPython project
-    watches_long: bool = True  # in the simulator, if it is patient
+    other_board: str = ""  # the kind to try next, if the code has signs of two
+    watch_s: float = MAX_WATCH_S  # the longest watch without faults; only in the simulator, if it is patient
 
 
 class ProgramEndedError(CannotStartError):
@@ -91,14 +92,20 @@ def try_virtual_boards(
     """Raises RigError if the boards' program ends, or cannot use the lab's broker."""
     name = Path(options.under_test.program).name or VirtualKind(rig).check_board_command()
     notify(f"Running {name} for {options.listen_s:g} s{' or more' * options.is_patient}, with one power cut ...")
+
+    def try_boards(chosen: TrialOptions) -> OutputCapture:
+        return use_trial_lab(rig, board_count, chosen.under_test, lambda lab: TrialRun(lab, chosen, notify).run())
+
     before = os.times()
     try:
-        capture = use_trial_lab(rig, board_count, options.under_test, lambda lab: TrialRun(lab, options, notify).run())
+        capture = try_boards(options)
     except StoppedWorkingError as error:
         notify(f"warning: even without any outage, {error}")
         # The campaign then goes by the time in which the boards did work.
-        brief = replace(options, watches_long=False)
-        capture = use_trial_lab(rig, board_count, options.under_test, lambda lab: TrialRun(lab, brief, notify).run())
+        try:
+            capture = try_boards(replace(options, watch_s=error.worked_s))
+        except StoppedWorkingError:  # another board has stopped sooner
+            capture = try_boards(replace(options, watch_s=0.0))
     if rig.place.imports_firmware:
         capture.processor_share = sum(activity.spins for activity in options.survey.activities.values())
         return capture
@@ -119,8 +126,6 @@ class TrialRun:
     def run(self) -> OutputCapture:
         self._boot(self._has_started)
         survey = self._options.survey
-        if not (self._capture.clients or survey.is_cluster or survey.pages or self._find_signs()):
-            self._require_complete_project(self._names[0])
         topics = command_topics.suggest_request_topics(self._capture.clients)[:MAX_TRIED_TOPICS]
         # Test messages that keep setting the boards' state would hide a missed update.
         would_set_state = any(entry and entry.topic for entry in survey.presses)
@@ -128,6 +133,8 @@ class TrialRun:
             self._boot_with_requests(topics)
         else:
             self._boot(self._has_shown_rhythm)
+        if not (self._capture.clients or survey.is_cluster or survey.pages or self._find_signs(self._capture.ended_s)):
+            self._require_complete_project(self._names[0])
         self._require_logins()
         self._name_errors_and_floods()
         states = self._power.state(self._names).values()
@@ -347,17 +354,14 @@ class TrialRun:
     def _should_watch(self) -> bool:
         """Only in the last boot: one that ends early, for a test message that did not suit, is followed by another."""
         capture, options = self._capture, self._options
-        if not (self._lab.is_simulated and options.is_patient and options.watches_long and capture.start_times_s[1:]):
+        if not (self._lab.is_simulated and options.is_patient and options.watch_s and capture.start_times_s[1:]):
             return False
         return not (self._has_raised() or self._is_silenced()) and self._has_shown_rhythm(capture.uptime_s)
 
     def _watch(self, previous_exits: dict[str, str]) -> None:
-        try:
-            watch_without_faults(self._lab, self._capture, self._find_signs, lambda: self._listen(previous_exits))
-        except CannotStartError as error:
-            if isinstance(error, BudgetSpentError):
-                raise
-            raise StoppedWorkingError(f"after {self._capture.uptime_s:.0f} s {error}") from None
+        listen, until_s = partial(self._listen, previous_exits), self._options.watch_s
+        if warning := watch_without_faults(self._lab, self._capture, self._find_signs, listen, until_s):
+            self._notify(f"warning: even without any outage, {warning}")
 
     def _should_stop(self, is_enough: Callable[[float], bool]) -> bool:
         elapsed_s = self._capture.uptime_s

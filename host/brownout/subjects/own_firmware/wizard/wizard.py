@@ -31,6 +31,7 @@ from .listening import ObservedMqttClient, OutputCapture, TimedTexts
 from .suggestions import MAX_CHOICES, Suggestion
 
 PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
+STARTUP_MARGIN_FACTOR = 1.5  # likewise for the time from a start to the first sign
 STEADY_PERIOD_S = 5.0  # a longer period is the program's own, and varies little
 NOTICE_S = 120.0  # enough for a ping each minute, and a minute for its answer
 BACKOFF_S = 120.0
@@ -122,10 +123,11 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     margin_s = (PERIOD_MARGIN_FACTOR - 1) * min(period_s, STEADY_PERIOD_S) + max(0, period_s - STEADY_PERIOD_S) / 5
     every_s = round(max(0.5, period_s + margin_s), 1)
     needs_requests = any(suggestion.is_answer for suggestion in suggestion_by_board.values())
+    startup_s = round(STARTUP_MARGIN_FACTOR * max(suggestion.delay_s for suggestion in suggestion_by_board.values()))
     under_test = UnderTest(
         *default_checks,
         every_s=min(every_s, MAX_TIME_S),
-        back_within_s=min(max(UnderTest.back_within_s, 2 * every_s), MAX_TIME_S),
+        back_within_s=min(max(UnderTest.back_within_s, 2 * every_s, float(startup_s)), MAX_TIME_S),
         boards={board: overrides for board, overrides in overrides_by_board.items() if overrides != BoardOverrides()},
         staggered=len(clients) >= MIN_BOARDS,
         ask=capture.request if needs_requests else None,
