@@ -88,12 +88,12 @@ def watch(run: Path, once: bool) -> None:
     faults and other notable events line by line instead of redrawing its tables.
     """
     from ..history.runs import list_run_folders
-    from ..output.live.follow import RunFollower
     from ..output.live.terminal import watch_run as watch_in_terminal
+    from ..output.live.trials import create_follower
 
     if not (run_folders := [run] if (run / "manifest.json").exists() else list_run_folders(run)):
         raise UsageError(f"{run}: no run to watch; give the folder of a run, or one that holds runs")
-    follower = RunFollower(run_folders[0])
+    follower = create_follower(run_folders[0])
     try:
         watch_in_terminal(follower, rich_console(), once=once)
     finally:

@@ -20,12 +20,19 @@ import anyio.to_thread
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.requests import Request
-from starlette.responses import HTMLResponse, JSONResponse, PlainTextResponse, Response, StreamingResponse
+from starlette.responses import (
+    HTMLResponse,
+    JSONResponse,
+    PlainTextResponse,
+    RedirectResponse,
+    Response,
+    StreamingResponse,
+)
 from starlette.routing import Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ...errors import RigError, UsageError
-from ...history.folder import REPORT
+from ...history.folder import REPORT, TRIALS_FOLDER
 from ...history.runs import summarize_campaigns
 from ..report import templates
 from . import guard, metrics
@@ -182,6 +189,10 @@ class WebApp:
         """The report of a run or a study, or a file that it links to."""
         self.last_activity_s = time.monotonic()
         folder = self.registry.find_folder(request.path_params["name"])
+        # The report of a trial links to that of its run, which is written only at the end.
+        is_way_back = request.path_params.get("file") == REPORT and (folder / TRIALS_FOLDER).is_dir()
+        if is_way_back and not (folder / REPORT).exists():
+            return RedirectResponse(f"/run/{quote(folder.name)}")
         path = find_served_file(folder, request.path_params.get("file", REPORT))
         content = path.read_bytes()
         if path.suffix == ".html":

@@ -9,7 +9,7 @@ const CURVES_EVERY_MS = 400; // the most expensive to draw, and they have one po
 const MOST_NEWS = 5;
 const MOST_FAULTS = 24; // with more faults, only the latest and the next few are shown
 const MARKS = { working: "up", "not working": "off", "not heard": "unheard" };
-let curvesDrawn = 0, brokenDrawn = "";
+let curvesDrawn = 0, brokenDrawn = "", trialsDrawn = "";
 
 // Helpers.
 function cell(row, text, style, title) {
@@ -147,6 +147,26 @@ function ballotTable(ballot) {
   return table;
 }
 
+// For an outage test that is made of trials; output/live/trials.py defines the data.
+function drawTrials({ name, trials }) {
+  seen("trials").hidden = !trials;
+  seen("delay").hidden = Boolean(trials);
+  for (const label of document.querySelectorAll(".of-trial")) label.textContent = trials?.shown ? ` in '${trials.shown}'` : "";
+  const said = JSON.stringify([name, trials?.rows]); // an unchanged link keeps the focus
+  if (trials && said !== trialsDrawn) fill("outages", trials.rows.map((trial) => {
+    const row = document.createElement("tr"), title = document.createElement(trial.report ? "a" : "span"), badge = document.createElement("span");
+    title.textContent = trial.outage;
+    if (trial.report) Object.assign(title, { href: `/run/${encodeURIComponent(name)}/${encodeURI(trial.report)}`, target: "_blank", rel: "noopener" });
+    badge.className = "badge " + (["valid", "invalid", "unknown"].includes(trial.result) ? trial.result : "not-tested");
+    badge.textContent = trial.result;
+    cell(row, title, "tight");
+    cell(row, badge, "tight");
+    cell(row, trial.back_after, "rest");
+    return row;
+  }), "No outage is planned.");
+  trialsDrawn = said;
+}
+
 // Drawing, with one function per part.
 const drawers = {
   run() {
@@ -169,6 +189,12 @@ const drawers = {
       else if (run.why_not_valid) { seen("state").className = "verdict unknown"; seen("verdict").textContent = "unknown so far"; }
       seen("summary").textContent = [lines.join("\n") || run.why_not_valid || `valid so far${run.waiting_note}`, ...run.mishaps].join("\n");
     }
+    if (!run.verdict && run.trials?.so_far) {
+      seen("state").className = "verdict " + run.trials.so_far;
+      seen("verdict").textContent = `${run.trials.so_far} so far`;
+      seen("summary").textContent = `${run.trials.summary}\n${seen("summary").textContent}`;
+    }
+    drawTrials(run);
     seen("summary").textContent = [seen("summary").textContent, ...run.remarks].join("\n");
     seen("judged").textContent = run.verdict || run.judged_s === null ? "" : `Judged until ${Math.max(0, run.judged_s).toFixed(0)} s, ${run.behind_s} s behind the run.`;
     seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on a ${run.rung || "–"} rig`;
@@ -187,15 +213,16 @@ const drawers = {
     if (!firmware) return;
     const going = ["starting", "running"].includes(run.state), faults = Object.values(picture.faults);
     const element = (name, style, ...parts) => { const made = document.createElement(name); made.className = style; made.append(...parts); return made; };
-    const figures = [...firmware.figures, { value: `${faults.filter(hasBegun).length} of ${faults.length}`, words: "faults injected" }];
-    if (going) figures.push({ value: firmware.left, words: "or more remaining" });
+    const figures = [...firmware.figures];
+    if (!run.trials) figures.push({ value: `${faults.filter(hasBegun).length} of ${faults.length}`, words: "faults injected" });
+    if (going && firmware.left) figures.push({ value: firmware.left, words: "or more remaining" });
     seen("figures").replaceChildren(...figures.map((one) => element("div", one.style || "", element("b", "", one.value), element("span", "", one.words))));
     seen("so-far").textContent = going ? "Violations so far" : "Violations";
     seen("unbroken").textContent = !firmware.figures.length ? "Not checked yet." : firmware.broken.length ? "This is an early warning; the verdict comes at the end." : "None.";
     seen("unbroken").hidden = Boolean(run.verdict) && firmware.broken.length > 0;
     const said = JSON.stringify(firmware.broken); // unchanged text can be selected, and is not read aloud again
     if (said !== brokenDrawn) seen("broken").replaceChildren(...firmware.broken.map((one) => element("p", "broken", element("span", "badge invalid", one.check), " ",
-      ...(one.count === "1" ? [] : [element("strong", "", `${one.count} times, on ${one.boards.join(", ")}.`), " Last: "]), one.detail)));
+      ...(one.count === "1" ? [] : [element("strong", "", `${one.count} times${one.boards.length ? `, on ${one.boards.join(", ")}` : ""}.`), " Last: "]), one.detail)));
     brokenDrawn = said;
     fill("signs", names().map((name) => {
       const board = firmware.boards[name] || { state: "not heard", sign: "never", starts: 0, said: "" }, row = document.createElement("tr");
@@ -365,7 +392,7 @@ function connect() {
     over = true;
     source.close();
     say("the server has stopped; this is the last state it sent", true);
-    seen("report").removeAttribute("href");
+    for (const link of document.querySelectorAll("#report, #outages a")) link.removeAttribute("href");
   });
 }
 // A run that is over may still be judged again, resumed or removed.

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 from ...errors import UsageError
-from ...history.folder import MANIFEST, REPORT, TRIALS_KEY, VERDICT
-from ...history.in_progress import is_run_in_progress
+from ...history.folder import MANIFEST, REPORT, VERDICT
 from ...history.runs import rank_by_start, summarize_run
 from ...history.study_folder import SUMMARY
 from .follow import RunFollower, WatchedJsonFile
 from .run_files import read_version
+from .trials import create_follower
 
 SCAN_INTERVAL_S = 0.25
 SCANS_PER_FULL_SCAN = 8  # a folder may hold thousands of ended runs, and they seldom change
@@ -61,7 +61,7 @@ class RunRegistry:
         self.only_pid = only_pid
         self._runs: dict[str, ListedRun] = {}
         self._newest_name: str | None = None
-        self._followers: dict[str, RunFollower] = {}  # by the run's name, or by RUN/TRIAL
+        self._followers: dict[str, RunFollower] = {}  # by the run's name
         self._lock = threading.RLock()
         self._stop_requested = threading.Event()
         self._thread: threading.Thread | None = None
@@ -96,23 +96,13 @@ class RunRegistry:
                 if with_ended or not run.has_ended:
                     run.refresh()
                 if self._is_selected(run) and not run.has_ended:
-                    self._follow_run_or_trial(name, run.manifest)
+                    self._ensure_follower(name)
             selected = [run for run in self._runs.values() if self._is_selected(run)]
             self._newest_name = max(selected, key=lambda run: run.start_rank).folder.name if selected else None
             self._drop_needless_followers()
 
     def _is_selected(self, run: ListedRun) -> bool:
         return bool(run.row) and self.only_pid in (None, run.manifest.get("host_pid"))
-
-    def _follow_run_or_trial(self, name: str, manifest: dict[str, Any]) -> None:
-        """An outage test that is made of trials has no events of its own, so the first in progress is followed."""
-        if TRIALS_KEY not in manifest:
-            self._ensure_follower(name)
-        for path in (f"{name}/{trial['folder']}" for trial in manifest.get(TRIALS_KEY, ())):
-            trial_manifest = WatchedJsonFile(self.runs_folder / path / MANIFEST).read_if_changed()
-            if trial_manifest is not None and is_run_in_progress(trial_manifest):
-                self._ensure_follower(path)
-                break
 
     def _list_folder_names(self) -> list[str]:
         try:
@@ -124,13 +114,13 @@ class RunRegistry:
         if name in self._followers and self._followers[name].is_outdated():
             self._followers.pop(name).close()
         if name not in self._followers:
-            self._followers[name] = RunFollower(self.runs_folder / name)
+            self._followers[name] = create_follower(self.runs_folder / name)
             self._followers[name].start()
         return self._followers[name]
 
     def _drop_needless_followers(self) -> None:
         """Drops those of removed runs, and the oldest of the finished runs that have no viewer."""
-        removed = [name for name in self._followers if name.partition("/")[0] not in self._runs]
+        removed = [name for name in self._followers if name not in self._runs]
         idle = [name for name, one in self._followers.items() if one.has_ended and not one.has_subscribers()]
         for name in {*removed, *idle[:-MAX_ENDED_FOLLOWERS]}:
             self._followers.pop(name).close()
@@ -152,11 +142,10 @@ class RunRegistry:
     def newest_follower(self) -> RunFollower | None:
         """Returns the follower of the newest run in progress, or else of the newest run."""
         with self._lock:
-            # Between two trials of an outage test, the one that has just ended stays on the page.
             in_progress = [
                 follower
                 for name, follower in sorted(self._followers.items())
-                if (run := self._runs.get(name.partition("/")[0])) and not run.has_ended
+                if (run := self._runs.get(name)) and not run.has_ended
             ]
             if in_progress:
                 return max(reversed(in_progress), key=lambda follower: not follower.has_ended)

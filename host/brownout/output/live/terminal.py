@@ -109,6 +109,10 @@ def _render_heading(live_state: LiveState) -> Text:
             text.append("\n{check} at {at_s:.1f} s, {when}: {detail}".format_map(violation), style="red")
         for line in filter(None, (*run["mishaps"], run["why_not_valid"])):
             text.append(f"\n{line}", style="yellow")
+    if not run["verdict"] and (so_far := run.get("trials", {}).get("so_far")):
+        text.append(f"\n{so_far.upper()} so far: {run['trials']['summary']}", style=f"bold {VERDICT_COLOURS[so_far]}")
+    if shown := run.get("trials", {}).get("shown"):
+        text.append(f"\nthe boards and faults below are those of '{shown}'")
     for remark in run["remarks"]:
         text.append(f"\n{remark}", style="yellow")
     for check in run["checks"]:
@@ -151,7 +155,8 @@ def _render_firmware_status(status: Mapping[str, Any]) -> list[RenderableType]:
             board["state"], style={"working": "green", "not working": "bold red"}.get(board["state"], "yellow")
         )
         table.add_row(name, state, board["sign"], str(board["starts"]), Text(board["said"]))
-    return [Text("   ".join([*headlines, f"{status['left']} left"])), *violations, table]
+    headlines += [f"{status['left']} left"] if status["left"] else []
+    return [Text("   ".join(headlines)), *violations, table]
 
 
 def _create_table(title: str, *columns: str) -> Table:
