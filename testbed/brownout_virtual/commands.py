@@ -55,8 +55,8 @@ link events                                  what users' own firmware has done a
 broker kill|stall|start|state [SITE]         the broker of SITE; by default all brokers and bridges
 broker off                                   for such firmware: as `kill`, but its port does not answer at all
 broker refuse REASON                         for such firmware: refuse logins; REASON: not authorised, unavailable,
-                                             no answer
-broker drop                                  for such firmware: reset its connections, and take new ones
+                                             no answer, closed, closed afterwards
+broker drop|close                            for such firmware: reset or close its connections, and take new ones
 bridge cut|join|state SITE SITE              the bridge between the brokers of two sites
 uplink cut|join|state SITE BOARD...          the links from these boards to that site's broker
 cable unplug|plug|state BOARD...
@@ -289,14 +289,14 @@ class Commands:
         return self._lab.proxy
 
     async def _run_broker_command(self, args: Sequence[str]) -> Any:
-        action = _parse_action("broker", args, ("kill", "stall", "start", "state", "off", "refuse", "drop"))
-        if action not in ("off", "refuse", "drop") and not isinstance(self._lab.proxy, DeviceProxy):
+        action = _parse_action("broker", args, ("kill", "stall", "start", "state", "off", "refuse", "drop", "close"))
+        if action not in ("off", "refuse", "drop", "close") and not isinstance(self._lab.proxy, DeviceProxy):
             return await self._switch_brokers(action, args)
         proxy = self._require_device_proxy(f"broker {action}")
         if action == "refuse":
             proxy.set_broker_mode(_parse_action("broker refuse", args[1:], LOGIN_FAULTS))
-        elif action == "drop":
-            proxy.drop_connections()
+        elif action in ("drop", "close"):
+            proxy.drop_connections(in_order=action == "close")
         elif action in ("kill", "off"):  # in one step, so that no board and no last will gets through in between
             self._lab.broker.kill()
             proxy.set_broker_mode(REFUSES if action == "kill" else SILENT)

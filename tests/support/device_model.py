@@ -30,6 +30,7 @@ class FirmwareModel:
 
     notice_s: how long it takes to notice a dead connection. answer: how it answers a request by MQTT, if it does.
     session: it has "two" connections, "configures" by a retained message, or "renews" its connection all the time.
+    habit: how it subscribes to further topics, if it does; see device_subscriptions.py.
     """
 
     health_check: str
@@ -52,6 +53,11 @@ class FirmwareModel:
     session: str = ""
     logs_tracebacks: bool = False
     backs_off: bool = False
+    habit: str = ""
+    subscription_delay_s: float = 0.0
+    keeps_session: bool = False
+    changes_client_id: bool = False
+    speaks_mqtt_3_1: bool = False
     bug: str = ""
     bug_at_s: float = 0.0
     bug_boot: int = 0

@@ -29,6 +29,7 @@ from brownout.subjects.own_firmware.wizard.field_outages import FaultTargets
 from brownout.subjects.own_firmware.wizard.wizard import build_campaign
 from device_model import BUGS, DEFAULT_VALUES, STORAGE_BUGS, ConsoleModel, DeviceModel, FirmwareModel
 from device_session import ANSWERS, LISTENING_BUGS, SESSION_BUGS
+from device_subscriptions import HABITS, MAX_DELAY_S, SETUP_FILTER, SUBSCRIPTION_BUGS
 
 HEALTH_CHECKS = {
     "line": ("line", "^measured "),
@@ -64,7 +65,17 @@ KINDS_BY_BUG = {
     "configures once": "broker_kill",
     "opens one connection again": "broker_refuse",
     "floods the broker": "broker_kill",
+    "dies of a closed login": "broker_refuse",
+    "ignores the end of the stream": "broker_drop",
+    "forgets one topic": "broker_kill",
+    "trusts its session": "broker_kill",
 }
+REASONS_BY_BUG = {
+    "waits for CONNACK": ("no answer",),
+    "takes a refusal as final": ("unavailable",),
+    "dies of a closed login": ("closed", "closed afterwards"),
+}
+REASONS = ("unavailable", "unavailable", "no answer", "closed", "closed afterwards")
 SESSIONS_BY_BUG = {"configures once": "configures", "opens one connection again": "two", "keeps reconnecting": ""}
 
 
@@ -161,10 +172,12 @@ class ModelBroker:
 
     switch_off = kill
 
-    def drop_connections(self):
+    def drop_connections(self, *, in_order=False):
         for device in self.rig.devices.values():
             device.disruptions.append([self.rig.now_s, self.rig.now_s, "network"])
-            if not device.session.is_dead:
+            if in_order:
+                device.session.close_in_order()
+            elif not device.session.is_dead:
                 device.session.cut()
 
     def refuse_logins(self, reason):
@@ -404,6 +417,20 @@ def generate_firmware(random):
     )
 
 
+def add_subscriptions(firmware, random):
+    habit = random.choice(HABITS if firmware.bug in SUBSCRIPTION_BUGS else ("", "", *HABITS))
+    if firmware.session == "renews" and (habit == "is late" or firmware.bug in SUBSCRIPTION_BUGS):
+        firmware = replace(firmware, session="")  # none of its connections would last long enough
+    return replace(
+        firmware,
+        habit="repeats" if habit == "widens" and firmware.bug in SUBSCRIPTION_BUGS else habit,
+        subscription_delay_s=random.uniform(0, MAX_DELAY_S),
+        keeps_session=firmware.bug == "trusts its session" or random.random() < 0.3,
+        changes_client_id=random.random() < 0.3,
+        speaks_mqtt_3_1=random.random() < 0.2,
+    )
+
+
 def plant_bug(firmware, random):
     bug = random.choice([bug for bug in BUGS if firmware.has_local_work or bug != "stops without a network"])
     if bug in STORAGE_BUGS:
@@ -438,8 +465,7 @@ def generate_faults(random, boards, bug):
             for_s = random.choice((5.0, 12.0))
             if bug in ("connects only at boot", "asks for the time once"):
                 faults.append(FaultSpec("fault", "cycle", round(at_s, 2), 0.3, select="all"))
-        reason = {"waits for CONNACK": "no answer", "takes a refusal as final": "unavailable"}.get(bug)
-        reason = reason or random.choice(("unavailable", "unavailable", "no answer"))
+        reason = random.choice(REASONS_BY_BUG.get(bug, REASONS))
         parameters = {
             "blackout": {"stagger_s": random.choice((0, 0, 0.5))},
             "power_flap": {"times": random.choice((3, 3, 7)), "period_s": random.choice((0.3, 1.0, 4.0))},
@@ -451,6 +477,8 @@ def generate_faults(random, boards, bug):
             "broker_drop": {"times": 12 if bug == "leaks with each reconnect" else random.choice((2, 12))},
             "retained_command": dict(zip(("topic", "text"), COMMAND, strict=True)),
         }.get(kind, {})
+        if kind == "broker_drop" and (bug == "ignores the end of the stream" or random.random() < 0.3):
+            parameters["way"] = "closed"
         select = None if kind.startswith("broker") else "all"
         if kind != "blackout" and select and random.random() < 0.6:
             select = (random.choice(boards),)
@@ -511,6 +539,7 @@ def run_outage_case(seed):
     if faulty_firmware.bug == "retries in lockstep" or (not faulty_firmware.bug and random.random() < 0.03):
         boards = ["b1", "b2", "b3", "b4"]
         firmwares = [replace(faulty_firmware, session="", backs_off=False)] * 4  # which would be in step, too
+    firmwares = [add_subscriptions(each, Random(f"{seed} {index}")) for index, each in enumerate(firmwares)]
     if faulty_firmware.answer and "target" not in faulty_firmware.keys:
         request = PeriodicRequest(1.0, "{count}", "plant/{board}/set")
     else:
@@ -528,6 +557,7 @@ def run_outage_case(seed):
         backoff_s=20.0 if firmware.backs_off else 0.0,
         notice_within_s=random.choice((0.0, firmware.notice_s + 1)),
         stop_after_misses=random.choice((0, 0, 0, 1, 3)),
+        optional_subscriptions=(SETUP_FILTER,),
     )
     defect = random.choice(("lossy console", "lossy console", "leaky link", "stuck switch", *[""] * 16))
     campaign = generate_campaign(random, under_test, boards, faulty_firmware.bug, firmware.keep_alive_s)

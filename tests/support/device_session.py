@@ -5,11 +5,14 @@ The limits are those that docs/reference/outage-tests.md states. Nothing here im
 
 from __future__ import annotations
 
+from device_subscriptions import SUBSCRIPTION_BUGS, SubscriptionModel
+
 SESSION_BUGS = (
     *("never pings", "connects only at boot", "takes a refusal as final", "subscribes once", "stops answering"),
     *("says online once", "obeys retained commands", "retries in lockstep"),
     *("waits for CONNACK", "leaks with each reconnect", "counts its tries", "keeps reconnecting"),
     *("configures once", "opens one connection again", "asks for the time once"),
+    *("dies of a closed login", "ignores the end of the stream", *SUBSCRIPTION_BUGS),
 )
 LISTENING_BUGS = ("subscribes once", "stops answering", "obeys retained commands")
 ANSWERS = ("echo", "pong", "line")
@@ -25,6 +28,7 @@ class SessionModel:
         self.device, self.rig, self.firmware = device, device.rig, device.firmware
         self.is_connected = False  # as far as the firmware knows
         self.is_dead = False
+        self.subscriptions = SubscriptionModel(device, self._report)
         self.link_actions = {}  # of the rules that cut it off, by their ids
         self._silenced_by = ""  # the action that left its connection dead
         self._unanswered_s = None  # when it first sent on that connection
@@ -56,7 +60,10 @@ class SessionModel:
         keep_alive_s, now_s = self.firmware.keep_alive_s, self.rig.now_s
         if not self.is_dead:
             held_count = self._connection_count * (now_s - self._renewed_s >= 2)
-            self._report("mqtt_cut", for_good=is_silent, keep_alive_s=keep_alive_s, connections=held_count)
+            fields = {"connections": held_count, "connection": self.subscriptions.connection}
+            self._report(
+                "mqtt_cut", for_good=is_silent, keep_alive_s=keep_alive_s, is_closed=action == "close", **fields
+            )
             self._lacks_connection |= held_count > 1
             self._note_held_connection()
             self._renewal_count = 0
@@ -74,14 +81,21 @@ class SessionModel:
             self.device.call_later(1.0, self._retry_each_second)
         self._stagger_retry()
 
+    def close_in_order(self):
+        """The firmware finds the end of the stream at its next read."""
+        if self.is_connected and not self.is_dead:
+            self.cut(is_silent=True, action="close")
+            self._fire_will()
+            self._notice_at_s = self.rig.now_s
+
     def _retransmit(self, first_sent_s):
         if not self.is_dead or first_sent_s != self._unanswered_s or self.device.has_disruption("network"):
             return
         if self._silenced_by == "suspend":
             self.is_dead = self._lacks_connection = False
             self._end_dead_period()
-            self._report("mqtt_resumed", connections=self._connection_count)
-        elif self._silenced_by != "mute":
+            self._report("mqtt_resumed", connections=self._connection_count, connection=self.subscriptions.connection)
+        elif self._silenced_by not in ("mute", "close"):
             self._report("mqtt_reset")
             self.cut()
 
@@ -99,13 +113,14 @@ class SessionModel:
 
     def lose_retained_messages(self):
         self._lacks_configuration = self._has_configured
+        self.subscriptions.lose_session()
 
     def stop(self):
         """The firmware stops, with or without its power."""
         if not self.is_dead:
             self._fire_will()
         if self.is_connected and not self.is_dead and self.rig.closes_sockets:
-            self._report("mqtt_closed", age_s=self.rig.now_s - self._renewed_s)
+            self._report_close(said_goodbye=False)
         if not self.device.has_power:
             self._note_held_connection()
             self._end_dead_period()
@@ -161,14 +176,16 @@ class SessionModel:
 
     def tick(self):
         firmware, now_s = self.firmware, self.rig.now_s
-        if self.is_dead and self._unanswered_s is None:
+        is_closed = self._silenced_by == "close"
+        if self.is_dead and self._unanswered_s is None and not is_closed:
             self._unanswered_s = now_s
             self._report("mqtt_unanswered")
             for delay_s in (0.0, *RETRANSMISSIONS_S):
                 self.device.call_later(delay_s, self._retransmit, now_s)
-        if self.is_dead and now_s >= self._notice_at_s and not self.device.strikes("never pings"):
+        blinding_bug = "ignores the end of the stream" if is_closed else "never pings"
+        if self.is_dead and now_s >= self._notice_at_s and not self.device.strikes(blinding_bug):
             self.is_connected, self.is_dead, self._has_lost_network = False, False, True
-            self._is_restless = self.device.strikes("keeps reconnecting")
+            self._is_restless = not is_closed and self.device.strikes("keeps reconnecting")
         if self.is_connected or now_s < self._retry_at_s or self._has_given_up:
             return
         if self._has_lost_network and self.device.strikes("never reconnects"):
@@ -209,6 +226,7 @@ class SessionModel:
         self._has_given_up = {
             "takes a refusal as final": refusal == "unavailable",
             "waits for CONNACK": refusal == "no answer",
+            "dies of a closed login": refusal in ("closed", "closed afterwards"),
             "connects only at boot": not self._login_count,
             "asks for the time once": not self._login_count and "offline" in self.link_actions.values(),
             "counts its tries": self._failure_count >= MAX_TRIES,
@@ -216,6 +234,9 @@ class SessionModel:
         self.device.has_misbehaved |= self._has_given_up
         if refusal == "no answer":
             self._wait_for_connack()
+        elif refusal == "closed afterwards" and self.rig.broker_model.refused_logins[self.device.name] == 1:
+            self._report("mqtt_cut", for_good=True, is_closed=True, keep_alive_s=firmware.keep_alive_s)
+            self._begin_dead_period(2 * firmware.keep_alive_s + 1 if firmware.keep_alive_s else 60)
         elif firmware.logs_tracebacks:
             for line in ("Traceback (most recent call last):", '  File "main.py", line 9, in run', "OSError: 104"):
                 self.device.console.print(line)
@@ -242,18 +263,22 @@ class SessionModel:
         """Closes its connection and opens another at once."""
         if login_count != self._login_count or not self.is_connected or self.is_dead:
             return
-        self._report("mqtt_closed", age_s=self.rig.now_s - self._renewed_s)
+        self._report_close(said_goodbye=True)
         self._record_attempt()
-        self._report_login()
+        self.subscriptions.log_in(login_count, self._report_login)
         is_disrupted = any(until_s + self.rig.lag_s > self.rig.now_s for _, until_s, _ in self.device.disruptions)
         self._renewal_count = 0 if is_disrupted else self._renewal_count + 1
         self.device.call_later(RENEWAL_S, self._renew_connection, login_count)
 
-    def _report_login(self, connection_count=1):
+    def _report_close(self, *, said_goodbye):
+        age_s, connection = self.rig.now_s - self._renewed_s, self.subscriptions.connection
+        self._report("mqtt_closed", age_s=age_s, connection=connection, said_goodbye=said_goodbye)
+
+    def _report_login(self, connection_count=1, **session_fields):
         firmware, self._connection_count, self._renewed_s = self.firmware, connection_count, self.rig.now_s
         will_topic = f"plant/{self.device.name}/status" if firmware.has_will else ""
         fields = {"keep_alive_s": firmware.keep_alive_s, "will_topic": will_topic, "will_text": "offline"}
-        self._report("mqtt_login", accepted=True, connections=connection_count, **fields)
+        self._report("mqtt_login", accepted=True, connections=connection_count, **fields, **session_fields)
 
     def _record_attempt(self):
         self.attempts_s.append(self.rig.now_s)
@@ -266,10 +291,11 @@ class SessionModel:
         self.is_connected = self._is_known_to_broker = self._has_logged_in = True
         self._login_count += 1
         self._failure_count = 0
-        self._report_login()
+        self.subscriptions.log_in(self._login_count, self._report_login)
         if firmware.session == "two" and not self._omits("opens one connection again"):
             self._lacks_connection = False
-            self._report_login(2)
+            second = self.subscriptions.connection + 1
+            self._report_login(2, connection=second, session_id=-1, keeps_session=False, has_session=False)
         if firmware.session == "configures" and not self._omits("configures once"):
             self._has_configured, self._lacks_configuration = True, False
             self._report("mqtt_publish", topic=f"home/sensor/{self.device.name}/config", retained=True)
@@ -309,13 +335,13 @@ class SessionModel:
         is_flooding = any(
             later - earlier < 1 for earlier, later in zip(self.attempts_s, self.attempts_s[6:], strict=False)
         )
-        is_cut_off = (self.is_dead and self.firmware.bug == "never pings") or (
+        blinding_bug = "ignores the end of the stream" if self._silenced_by == "close" else "never pings"
+        is_cut_off = (self.is_dead and self.firmware.bug == blinding_bug) or (
             self._has_given_up and self._has_logged_in
         )
         is_cut_off |= self._was_rescued_by_tcp
         stays_offline = self._is_offline and self.firmware.bug == "says online once" and self._login_count > 1
         is_incomplete = self._login_count > 1 and (self._lacks_configuration or self._lacks_connection)
         is_restless = self._is_restless and self._has_held_connection and self._renewal_count > 3
-        return any(
-            (is_flooding, is_cut_off, stays_offline, is_incomplete, is_restless, self._is_deaf, self._has_looped)
-        )
+        is_deaf = self._is_deaf or (self.is_connected and not self.is_dead and bool(self.subscriptions.lost_topics))
+        return any((is_flooding, is_cut_off, stays_offline, is_incomplete, is_restless, is_deaf, self._has_looped))

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 FINDINGS = {
     "keep-alive-0": ("comes back", "dead connection"),
     "gives-up-at-boot": ("comes back", "it booted before its broker"),
-    "subscribes-once": ("still listens", "without a subscription"),
+    "subscribes-once": ("still listens", "did not subscribe to dev/b1/"),
 }
 ASK = 'ask = { every_s = 1, text = "{count}", topic = "dev/{board}/set" }'
 CAMPAIGN = """
@@ -59,6 +59,26 @@ def test_own_topics_are_heard_and_link_faults_are_proven(tmp_path, monkeypatch):
         findings = findings_by_check(checks.values())
         assert list(findings) == ["still listens"], findings
         assert all(detail.startswith("b2 ") for detail in findings["still listens"]), findings
+
+
+@pytest.mark.long
+def test_lost_subscription_is_seen_without_a_message_to_the_board(tmp_path):
+    faults = """fault = [
+        { kind = "broker_refuse", reason = "closed", at_s = 3, for_s = 1 },
+        { kind = "broker_refuse", reason = "closed afterwards", at_s = 6, for_s = 1 },
+        { kind = "broker_drop", way = "closed", times = 1, at_s = 9, for_s = 1 },
+    ]
+    """
+    (tmp_path / "short.toml").write_text(faults + CAMPAIGN[CAMPAIGN.index("[campaign]") :].replace(ASK, ""))
+    with bench_with_sensors(tmp_path, {"b1": "none", "b2": "subscribes-once"}):
+        verdict, checks = run_campaign(tmp_path, "short.toml")
+    findings = findings_by_check(checks.values())
+    assert (verdict, list(findings), checks["faults"]["metrics"]["proven"]) == ("invalid", ["still listens"], 3), (
+        findings
+    )
+    assert all(text.startswith("b2 ") and "subscribe to dev/b2/" in text for text in findings["still listens"]), (
+        findings
+    )
 
 
 @pytest.mark.long

@@ -101,6 +101,46 @@ def test_ignored_login_is_never_answered(lab):
             ignored.recv(4)
 
 
+def test_stream_ends_in_order_at_each_point(lab):
+    with lab.log_in() as connection:
+        lab.broker.drop_connections(in_order=True)
+        assert connection.recv(2) == b""
+    lab.broker.refuse_logins("closed")
+    with lab.send_login() as connection:
+        assert connection.recv(4) == b""
+    lab.broker.refuse_logins("closed afterwards")
+    with lab.log_in() as connection:
+        assert connection.recv(2) == b""
+    with lab.send_login() as connection, pytest.raises(ConnectionResetError):
+        connection.recv(4)
+    assert [cut["fields"]["is_closed"] for cut in lab.list_events("mqtt_cut")] == [True, True]
+
+
+@pytest.mark.parametrize("broker", [pytest.param("mosquitto", marks=pytest.mark.needs("mosquitto")), "iotcore"])
+def test_sessions_and_subscriptions_are_recorded_in_order(tmp_path, broker):
+    """The client sends everything at once, without waiting for its CONNACK."""
+    login = mqtt_packets.build_packet(0x10, b"\0\4MQTT\4\0\0\x1e\0\1s")  # without a clean session
+    changes = mqtt_packets.build_subscribe(1, [("a", 0), ("b", 0)]) + mqtt_packets.build_packet(0xA2, b"\0\2\0\1a")
+    with start_device_lab(tmp_path, broker=broker) as lab:
+        for count, packets in enumerate((login + changes, login), 1):
+            with socket.create_connection(("127.0.0.1", lab.port), TIMEOUT_S) as client:
+                client.sendall(packets)
+                assert client.recv(4)[3] == 0
+                client.sendall(mqtt_packets.DISCONNECT_PACKET)
+                with contextlib.suppress(ConnectionResetError):
+                    while client.recv(100):  # the broker closes it once it has stored the session
+                        pass
+            wait_until(lambda count=count: len(lab.list_events("mqtt_closed")) == count, "the close is recorded")
+        events = [(event["kind"], event["fields"]) for event in lab._events if event["kind"] != "attempt"]
+    assert [kind.removeprefix("mqtt_") for kind, _ in events] == (
+        ["login", "subscribe", "subscribe", "unsubscribe", "closed", "login", "closed"]
+    )
+    first, second = (fields for kind, fields in events if kind == "mqtt_login")
+    assert (first["has_session"], second["has_session"], first["keeps_session"]) == (False, True, True)
+    assert (first["session_id"], events[4][1]["said_goodbye"]) == (second["session_id"], True)
+    assert [fields["connection"] for _, fields in events] == [first["connection"]] * 5 + [second["connection"]] * 2
+
+
 def test_dropped_connection_is_told_from_a_closed_one(lab):
     with lab.log_in() as connection:
         assert lab.broker.state()["connected"] == ["b1"]

@@ -139,8 +139,11 @@ def run_on_virtual_boards(campaign: str, **options: Any) -> int:
 )
 @click.option(
     "--outage",
+    "outages",
     metavar="KIND",
-    help="In a test of your own firmware: try only this kind of outage, named as in the table of results.",
+    multiple=True,
+    help="In a test of your own firmware: try only this kind of outage, named as in the table of results. May be "
+    "repeated.",
 )
 @where_option
 @out_option

@@ -52,7 +52,7 @@ class RunOptions:
     settings: tuple[str, ...] = ()
     require_expected: bool = False
     stop_at_violation: bool = False
-    outage: str | None = None
+    outages: tuple[str, ...] = ()
     resume: bool = False
     afresh: bool = False
 
@@ -93,10 +93,10 @@ class RunCommand:
         options = self._options
         if options.how_long is not None:
             campaign = with_duration(campaign, parse_positive_duration(options.how_long, "--for"))
-        if options.outage is not None:
+        if options.outages:
             from ..subjects.own_firmware.lab.trials import select_outage
 
-            campaign = select_outage(campaign, options.outage)
+            campaign = select_outage(campaign, *options.outages)
         return campaign
 
     def _load_rig(self) -> Rig:

@@ -51,6 +51,7 @@ class FirstViolation(TypedDict):
     when: str  # its relation to `faults`, in words
     faults: list[str]
     outage: NotRequired[str]
+    folder: NotRequired[str]  # of the trial of that outage
 
 
 class CheckDocument(TypedDict):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC = 1, 2, 3, 4, 5
-SUBSCRIBE, SUBACK, PINGREQ, DISCONNECT = 8, 9, 12, 14
+SUBSCRIBE, SUBACK, UNSUBSCRIBE, PINGREQ, DISCONNECT = 8, 9, 10, 12, 14
 MAX_PACKET_BYTES = 256 * 1024  # Brownout's own packets stay below 5 KB
 PROTOCOL_LEVEL = 4  # 3.1.1; version 5 puts properties before the payload and is refused
 

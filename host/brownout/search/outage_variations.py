@@ -42,7 +42,7 @@ def draw_outage_campaign(campaign: Campaign, boards: Sequence[str], seed: int) -
     outages = [
         outage
         for outage in group_into_outages(campaign.faults)
-        if not (under_test.by_kind and under_test.only) or name_outage(outage) == under_test.only
+        if not (under_test.by_kind and under_test.only) or name_outage(outage) in under_test.chosen_kinds
         if excluded.isdisjoint(fault.kind for fault in outage)
     ]
     # The time before the first fault stays, since the checks learn in it what the boards usually do.

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, cast
 from brownout.on_gateway import mqtt_packets
 from brownout.on_gateway.devices.packets import (
     BRIDGE_BIT,
+    CLEAN_FLAG,
     MQTT_5,
     WILL_FLAG,
     FieldReader,
@@ -22,14 +23,14 @@ from brownout.on_gateway.devices.packets import (
     parse_subscribe,
 )
 from brownout.on_gateway.devices.port import ACCEPTS, REFUSES
-from brownout.on_gateway.mqtt_packets import PacketError, build_packet
+from brownout.on_gateway.mqtt_packets import UNSUBSCRIBE, PacketError, build_packet
 
 from ..process import LabError
 from . import mqtt_rules
 from .loop import MemoryPort
-from .mqtt_rules import MQTT_3_1, PINGRESP, PUBCOMP, PUBREL, UNSUBACK, UNSUBSCRIBE
+from .mqtt_rules import MQTT_3_1, PINGRESP, PUBCOMP, PUBREL, UNSUBACK
 
-CLEAN_FLAG, WILL_RETAIN_FLAG, DUPLICATE_FLAG = 0x02, 0x20, 0x08
+WILL_RETAIN_FLAG, DUPLICATE_FLAG = 0x20, 0x08
 WRONG_VERSION, IDENTIFIER_REJECTED = 1, 2
 LEVELS_BY_PROTOCOL_NAME = {b"MQIsdp": (3,), b"MQTT": (4, 5)}
 SHARED_PREFIX = b"$share/"

@@ -16,6 +16,7 @@ from .loop import MemoryTransport, SimulatedLoop
 
 READ, PEEK, READ_LINE = 2, 3, 4  # kinds of message from a board
 MAX_DATAGRAMS = 256  # about what the kernel keeps for a virtual board; the chips' own limits are modelled elsewhere
+ROUND_TRIP_S = 0.005
 PARTIAL_LINE_S = 1.0  # after this much silence, a line without an end is passed on
 
 
@@ -62,8 +63,8 @@ class StreamSocket(asyncio.Protocol):
         return data
 
     def write(self, data: bytes) -> None:
-        if self._has_ended:  # a peer that has closed answers with a reset
-            self.connection_lost(ConnectionResetError())
+        if self._has_ended:  # a peer that has closed answers with a reset; until then, a read finds the end
+            asyncio.get_running_loop().call_later(ROUND_TRIP_S, self.connection_lost, ConnectionResetError())
         elif self.transport is not None:
             self.transport.write(data)
 

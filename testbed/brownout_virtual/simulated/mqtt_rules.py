@@ -9,9 +9,9 @@ import re
 
 from brownout.on_gateway import mqtt_packets
 from brownout.on_gateway.devices.packets import USER_FLAG, WILL_FLAG, FieldReader, Login
-from brownout.on_gateway.mqtt_packets import PacketError
+from brownout.on_gateway.mqtt_packets import UNSUBSCRIBE, PacketError
 
-PUBREL, PUBCOMP, UNSUBSCRIBE, UNSUBACK, PINGRESP = 6, 7, 10, 11, 13
+PUBREL, PUBCOMP, UNSUBACK, PINGRESP = 6, 7, 11, 13
 MQTT_3_1 = 3
 RESERVED_FLAG, PASSWORD_FLAG = 0x01, 0x40
 MAX_TOPIC_SEPARATORS = 200

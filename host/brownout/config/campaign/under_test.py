@@ -38,7 +38,7 @@ from ...util.toml_keys import (
 from ...util.toml_reader import TomlTable, short_repr
 from ..faults.outage_kinds import OUTAGE_KINDS
 from ..faults.topics import MAX_REQUEST_LENGTH as MAX_REQUEST_LENGTH
-from ..faults.topics import PUBLISH_TOPIC
+from ..faults.topics import PUBLISH_TOPIC, TOPIC_FILTERS
 from ..rig.boards import BoardSpec
 from ..rig.health_checks import HTTP as HTTP
 from ..rig.health_checks import LINE as LINE
@@ -105,7 +105,7 @@ class UnderTest:
     backoff_s: after a network outage a board gets as much more time as the outage lasted, up to this.
     stop_after_misses: no further fault begins once boards have missed this many deadlines; 0: no limit.
     by_kind: each kind of outage gets a run of its own, a *trial*. labs: how many of those run at once; 0: all.
-    only: with `by_kind`, the one kind to try. Without, this run is the trial of that kind.
+    only: with `by_kind`, the kind or kinds to try. Without, this run is the trial of that kind.
     programs, board_files: by board or OTHERS, where `program` and `files` differ between boards.
     state, leads, follows, inputs: see shared_state.py. needs: board or OTHERS -> those without which it cannot work.
     """
@@ -138,7 +138,7 @@ class UnderTest:
     notice_within_s: float = 0.0
     by_kind: bool = False
     labs: int = 0
-    only: str = ""
+    only: str | tuple[str, ...] = ""
     not_applicable: Mapping[str, str] = field(default_factory=dict)
     programs: Mapping[str, str] = field(default_factory=dict)
     board_files: Mapping[str, Mapping[str, str]] = field(default_factory=dict)  # file -> board -> contents
@@ -153,6 +153,7 @@ class UnderTest:
     web_answer: str = ""
     suggested_topics: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()
+    optional_subscriptions: tuple[str, ...] = ()
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -161,7 +162,9 @@ class UnderTest:
         boards = {name: BoardOverrides.from_json(overrides) for name, overrides in document.get("boards", {}).items()}
         records: dict[str, Any] = {key: StateSign.from_json(document[key]) for key in KEYS_BY_SIGN if document.get(key)}
         records["inputs"] = tuple(map(BoardInput.from_json, document.get("inputs", ())))
-        records |= {key: tuple(document.get(key, ())) for key in ("own_networks", "suggested_topics", "secrets")}
+        list_keys = ("own_networks", "suggested_topics", "secrets", "optional_subscriptions")
+        records |= {key: tuple(document.get(key, ())) for key in list_keys}
+        records |= {"only": tuple(document["only"])} if isinstance(document.get("only"), list) else {}
         records["ask"] = None if ask is None else PeriodicRequest(**ask)
         return cls(**{**document, **health_checks, **records, "boards": boards})
 
@@ -169,6 +172,11 @@ class UnderTest:
     def is_trial(self) -> bool:
         """Whether the run is one of the parts of a run with `by_kind`."""
         return bool(self.only) and not self.by_kind
+
+    @property
+    def chosen_kinds(self) -> tuple[str, ...]:
+        """The kinds of outage to which `only` limits the run; empty if it does not."""
+        return (self.only,) if isinstance(self.only, str) and self.only else tuple(self.only)
 
     @property
     def state_signs(self) -> dict[str, StateSign]:
@@ -310,6 +318,14 @@ def _read_program(table: TomlTable, name: str) -> str:
     return next(iter(_read_programs(table).values()), "") or _read_existing_path(table, name, PROGRAM_ALLOWED)
 
 
+def _read_chosen_kinds(table: TomlTable, name: str) -> str | tuple[str, ...]:
+    is_list = isinstance(table.values.get(name), list)
+    if is_list and table.values.get("by_kind") is not True:
+        raise table.make_error(name, "a list of kinds needs `by_kind`", "by_kind = true")
+    kinds: str | tuple[str, ...] = table.get_text_list(name) if is_list else table.get_text(name, max_length=400)
+    return kinds
+
+
 def _read_file_texts(table: TomlTable, names: Iterable[str]) -> dict[str, str]:
     return {name: table.get_text(name, min_length=0, max_length=MAX_FILE_LENGTH) for name in names}
 
@@ -361,6 +377,9 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         " own broker", None),
     "key": Key(PEM_FILE, "the private key (PEM) for `certificate`; give both or neither", None),
     "ask": Key(TABLE, "a repeated [test message](#under_testask)", None),
+    "optional_subscriptions": Key(TOPIC_FILTERS,
+        "the MQTT topics to which a board need not [subscribe again](outage-tests.md#subscriptions); they may have"
+        " `+`, `#` and `{board}`", None),
     "suggested_topics": Key(TEXTS,
         "the topics that `brownout new outage` has chosen for commands to virtual boards. A run that would send a"
         " command on one of them to a real device is refused; to allow it, delete the topic here", None),
@@ -404,8 +423,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "labs": Key(integer_in(0, 100),
         "how many kinds run side by side on virtual boards; by default all",
         None, needs=Need("`by_kind`", lambda use: use.campaign.under_test.by_kind)),
-    "only": Key(text_up_to(400),
-        "with `by_kind`: the one kind of outage to try; `brownout run --outage` sets both keys", None),
+    "only": Key(ValueType("text, or list of texts", _read_chosen_kinds),
+        "with `by_kind`: the kinds of outage to try; `brownout run --outage` sets both keys", None),
     "not_applicable": Key(TABLE, "kinds of outage that cannot affect this device, each with the reason. The table for"
                           " EN 303 645 does not ask for them", None),
     "state": Key(STATE_SIGN, "how a board shows the state on which connected boards must agree within"

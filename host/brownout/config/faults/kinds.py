@@ -44,7 +44,7 @@ BITROT_BOARD_STATES = ("off", "running")
 HAND_OVER = "hand over"  # value of `first`: what a board does before it loses power
 AT_THE_END = "at the end"  # value of `arrive`: when the copies of a `duplicate` are delivered
 WEAR_MODES = ("fails", "sticks")
-LOGIN_REFUSALS = ("not authorised", "unavailable", "no answer")
+LOGIN_REFUSALS = ("not authorised", "unavailable", "no answer", "closed", "closed afterwards")
 WEB_ERRORS = ("refused", "silent", "503")
 # The ways in which `isolate` can hit users' own firmware -> the action of its link rules.
 ISOLATION_ACTIONS = {"dropped": "drop", "resumes": "suspend", "reset": "forget", "no internet": "offline"}
@@ -348,7 +348,8 @@ _ALL_KINDS = (
     FaultKind("broker_refuse", "broker", "the broker drops its clients and refuses their logins",
               DEVICE, refuses_logins=True, fails_fast=True, parameters=(
                   FaultParameter("reason", "choice", default=LOGIN_REFUSALS[0], choices=LOGIN_REFUSALS,
-                                 meaning="the error with which the broker answers an MQTT login, or no answer at all"),
+                                 meaning="the error with which the broker answers an MQTT login, or"
+                                 " [what it does instead](faults.md#brokers)"),
                   FaultParameter("tries", "integer", 1, 1000, default=1,
                                  meaning="how often each board must be [refused](faults.md#brokers)"),
               )),
@@ -357,6 +358,8 @@ _ALL_KINDS = (
               DEVICE, None, 25.0, is_intermittent=True, parameters=(
                   FaultParameter("times", "integer", 1, 10_000, default=25,
                                  meaning="how many times the connections are [reset](faults.md#brokers)"),
+                  FaultParameter("way", "choice", choices=("closed",),
+                                 meaning="the connections are closed in order, instead of being reset"),
               )),
     FaultKind("broker", "broker", "one site's broker is killed, and restarts without its state; the others stay up",
               SITES, stops_broker=True, link_effect=CUT, takes_route=True, loses_sessions=True, parameters=(

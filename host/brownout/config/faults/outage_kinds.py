@@ -111,7 +111,13 @@ PROJECT_KINDS = {
     "visitor leaves early": OutageKind(
         "silent_visitor: leaves", "a visitor left without a request", "close the connection if a read returns nothing"),
 }  # fmt: skip
-KNOWN_KINDS = OUTAGE_KINDS | PROJECT_KINDS
+_END_OF_STREAM = "take a read that returns too few bytes for a lost connection, and connect again after any exception"
+# The stream ends in order, so a read returns nothing instead of raising an error. Likewise listed only if planned.
+CLOSING_KINDS = {
+    "login closed": OutageKind("broker_refuse: closed", "its connection was closed at the login", _END_OF_STREAM),
+    "connection closed": OutageKind("broker_drop: closed", "the broker closed its connection", _END_OF_STREAM),
+}
+KNOWN_KINDS = OUTAGE_KINDS | PROJECT_KINDS | CLOSING_KINDS
 
 
 FaultT = TypeVar("FaultT", bound=TimedFault)
@@ -145,6 +151,8 @@ def name_outage(faults: Sequence[TimedFault]) -> str:
 def _describe_fault(fault: TimedFault) -> str:
     if fault.parameters.get("reason") == "no answer":
         return f"{fault.kind}: no answer"
+    if fault.parameters.get("reason") in ("closed", "closed afterwards"):
+        return f"{fault.kind}: closed"
     if fault.parameters.get("tries", 1) > 1:
         return f"{fault.kind}: tries"
     if (way := fault.parameters.get("way", "dropped")) != "dropped":

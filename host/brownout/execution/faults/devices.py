@@ -63,7 +63,7 @@ def refuse_logins(active: ActiveFault) -> None:
 
 
 def drop_connections(active: ActiveFault) -> None:
-    """Resets the boards' connections `times` times, spread over the fault's duration, each time once all are back."""
+    """Ends the boards' connections `times` times, spread over the fault's duration, each time once all are back."""
     testbed, broker = active.testbed, cast("DeviceBroker", active.brokers.broker)
     times = int(active.fault.parameters["times"])
     active.record_stage(FaultStage.APPLIED, {"times": times})
@@ -71,7 +71,7 @@ def drop_connections(active: ActiveFault) -> None:
     boards = _wait_for_connections(active, set())
     drop_count = 0
     while boards:
-        broker.drop_connections()
+        broker.drop_connections(in_order=active.fault.parameters.get("way") == "closed")
         drop_count += 1
         if drop_count == 1:
             active.record_proof(True, {"dropped": sorted(boards)})

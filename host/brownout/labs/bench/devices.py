@@ -80,8 +80,8 @@ class DeviceBroker:
     def refuse_logins(self, reason: str) -> None:
         self._set_mode(reason)
 
-    def drop_connections(self) -> None:
-        self._control.request("devices", "drop")
+    def drop_connections(self, *, in_order: bool = False) -> None:
+        self._control.request("devices", "close" if in_order else "drop")
 
     def start(self) -> None:
         self._broker.start()

@@ -274,8 +274,8 @@ class VirtualBrokerSwitch(_VirtualSwitch):
     def refuse_logins(self, reason: str) -> None:
         self._control.request("broker", "refuse", reason)
 
-    def drop_connections(self) -> None:
-        self._control.request("broker", "drop")
+    def drop_connections(self, *, in_order: bool = False) -> None:
+        self._control.request("broker", "close" if in_order else "drop")
 
     def cut_bridge(self, between: Sequence[str]) -> None:
         self._set_bridge("cut", between, False)

@@ -13,11 +13,12 @@ class MqttEventKind(str, Enum):  # Python 3.9 has no StrEnum
     ATTEMPT = "attempt"  # it began to connect
     LOGIN = "mqtt_login"  # the broker answered its CONNECT
     SUBSCRIBE = "mqtt_subscribe"
+    UNSUBSCRIBE = "mqtt_unsubscribe"
     PUBLISH = "mqtt_publish"
     DELIVERY = "mqtt_delivery"  # the broker passed it a message
     ONLINE = "mqtt_online"  # it published something else than its will to the will's topic
     WILL = "mqtt_will"
-    CUT = "mqtt_cut"  # a fault reset or silenced its connection
+    CUT = "mqtt_cut"  # a fault reset, closed or silenced its connection
     UNANSWERED = "mqtt_unanswered"  # it sent on a silenced connection for the first time; seen only of virtual boards
     STILL_SENDING = "mqtt_still_sending"  # it sent there again, seconds later; likewise
     PING = "mqtt_ping"  # its first ping on a connection

@@ -8,18 +8,30 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from brownout.on_gateway.mqtt_packets import CONNACK, CONNECT, PacketError, build_packet, length_prefixed
+from brownout.on_gateway.mqtt_packets import (
+    CONNACK,
+    CONNECT,
+    MAX_PACKET_BYTES,
+    SUBSCRIBE,
+    UNSUBSCRIBE,
+    PacketError,
+    build_packet,
+    length_prefixed,
+)
 
-MAX_BODY_BYTES = 4096  # how much of each packet is read; the rest is only counted
+MAX_BODY_BYTES = 4096  # how much of a packet is read, unless it lists topic filters; the rest is only counted
 MQTT_5 = 5  # protocol levels
 MQTT_3_1_1 = 4
 PROTOCOL_NAMES = {3: "MQTT 3.1", MQTT_3_1_1: "MQTT 3.1.1", MQTT_5: "MQTT 5"}
 BRIDGE_BIT = 0x80  # mosquitto sets it in the level when it logs in as a bridge
-WILL_FLAG, USER_FLAG = 0x04, 0x80
+CLEAN_FLAG, WILL_FLAG, USER_FLAG = 0x02, 0x04, 0x80
+SESSION_PRESENT_FLAG = 0x01  # of a CONNACK, except in MQTT 3.1
 # Why a login is refused -> CONNACK's code in MQTT 3 and in MQTT 5.
 REFUSAL_CODES = {"not authorised": (5, 0x87), "unavailable": (3, 0x88)}
 NO_ANSWER = "no answer"  # the broker takes the connection, and never sends a CONNACK
-LOGIN_FAULTS = (*REFUSAL_CODES, NO_ANSWER)
+CLOSED = "closed"  # the connection is closed in place of a CONNACK, as by a proxy whose broker is down
+CLOSED_AFTERWARDS = "closed afterwards"  # the broker accepts a board's next login, and then dies
+LOGIN_FAULTS = (*REFUSAL_CODES, NO_ANSWER, CLOSED, CLOSED_AFTERWARDS)
 MAX_KEEP_ALIVE_S = 0xFFFF
 SESSION_EXPIRY, TOPIC_ALIASES, NO_LOCAL = "session expiry", "topic aliases", "No Local"  # parts of MQTT 5
 NO_LOCAL_OPTION = 0x04
@@ -92,8 +104,10 @@ class PacketScanner:
                 self._is_lost = len(buffer) - start >= 5
                 break
             body_offset = start + 1 + header.offset
-            body = buffer[body_offset : body_offset + min(length, MAX_BODY_BYTES)]
-            if len(body) < min(length, MAX_BODY_BYTES):
+            lists_filters = buffer[start] >> 4 in (SUBSCRIBE, UNSUBSCRIBE)
+            wanted_bytes = min(length, MAX_PACKET_BYTES if lists_filters else MAX_BODY_BYTES)
+            body = buffer[body_offset : body_offset + wanted_bytes]
+            if len(body) < wanted_bytes:
                 break
             packets.append((buffer[start], body))
             start = body_offset + length
@@ -116,8 +130,14 @@ class Login:
     will_payload: bytes = b""
     is_bridge: bool = False
 
-    def build_refusal(self, reason: str) -> bytes:
-        old_code, new_code = REFUSAL_CODES[reason]
+    @property
+    def keeps_session(self) -> bool:
+        """Whether it asks the broker to keep its subscriptions when the connection ends."""
+        return SESSION_EXPIRY in self.list_features() if self.level == MQTT_5 else not self.flags & CLEAN_FLAG
+
+    def build_answer(self, refusal: str = "") -> bytes:
+        """A CONNACK without a session. refusal: a key of REFUSAL_CODES, unless the login is accepted."""
+        old_code, new_code = REFUSAL_CODES[refusal] if refusal else (0, 0)
         return build_packet(CONNACK << 4, bytes((0, new_code, 0) if self.level == MQTT_5 else (0, old_code)))
 
     def list_features(self) -> list[str]:
@@ -200,3 +220,14 @@ def parse_subscribe(body: bytes, level: int) -> list[tuple[bytes, int]]:
     while reader.offset < len(body):
         subscriptions.append((reader.read_string(), reader.read_integer(1)))
     return subscriptions
+
+
+def parse_unsubscribe(body: bytes, level: int) -> list[bytes]:
+    """Returns the topic filters."""
+    reader = FieldReader(body)
+    reader.read_bytes(2)
+    reader.skip_properties(level)
+    topic_filters = []
+    while reader.offset < len(body):
+        topic_filters.append(reader.read_string())
+    return topic_filters

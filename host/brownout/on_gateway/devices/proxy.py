@@ -13,7 +13,8 @@
 | its machine is off   | go silent, and are reset later   | time out                                |
 | it refuses logins    | are reset                        | get a CONNACK that refuses              |
 | it ignores logins    | are reset                        | never get a CONNACK, even afterwards    |
-| it drops its clients | are reset                        | work                                    |
+| it closes logins     | are reset                        | are closed before or after the CONNACK  |
+| it drops its clients | are reset, or closed in order    | work                                    |
 
 A `drop` rule between boards leaves their connections alone; see deliveries.py. The proxy also records what the boards
 do at the broker, which the host fetches. Must not know why a rule was set.
@@ -28,6 +29,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import count
 from typing import Any, cast
 
 from brownout.on_gateway.links.proxy import LOOPBACK, LinkProxy
@@ -37,7 +39,7 @@ from brownout.on_gateway.links.stream import loop_time_s
 
 from .deliveries import Publications
 from .events import MqttEventKind
-from .packets import LOGIN_FAULTS, MQTT_5, NO_ANSWER, Login
+from .packets import CLOSED, CLOSED_AFTERWARDS, LOGIN_FAULTS, MQTT_5, NO_ANSWER, Login
 from .port import ACCEPTS, REFUSES, SILENT, SwitchablePort
 from .session import DeviceSession
 
@@ -85,6 +87,7 @@ class DeviceProxy(LinkProxy):
         self._accept_tasks: set[asyncio.Task[None]] = set()
         self._address_by_board: dict[str, str] = {}  # from where each has last connected
         self._events: deque[tuple[float, dict[str, Any]]] = deque(maxlen=MAX_RECORDED_EVENTS)
+        self._connection_numbers = count(1)
         self._broker_mode = ACCEPTS  # a mode of the ports, or a reason to refuse logins
         self._refusal_counts: Counter[str] = Counter()  # has a zero for each board that was thrown out
 
@@ -125,7 +128,8 @@ class DeviceProxy(LinkProxy):
         except OSError:  # the board has reset it already
             connection.close()
             return
-        session = DeviceSession(self, owner or self._board_by_client_key.get(address, NO_BOARD), address)
+        board = owner or self._board_by_client_key.get(address, NO_BOARD)
+        session = DeviceSession(self, board, address, next(self._connection_numbers))
         self._count_attempt(session)
         with suppress(OSError):  # the TLS handshake failed
             await asyncio.get_running_loop().connect_accepted_socket(
@@ -158,17 +162,26 @@ class DeviceProxy(LinkProxy):
         if is_renamed := bool(suffix and login.client_id and suffix != login.client_id):
             login = replace(login, client_id=login.client_id + b"-" + suffix)
         if self._broker_mode in LOGIN_FAULTS:
-            self._refusal_counts[session.board] += 1
-            if self._broker_mode == NO_ANSWER:
-                self._mute_session(session, "mute")
-            else:
-                session.refuse_login(login.build_refusal(self._broker_mode))
+            self._refuse_login(session, login)
         elif self._iotcore_mqtt5_port is None:
             packet = login.build() if is_renamed else login.build_with_user_suffix(self._user_suffix)
             session.connect_to_broker(self.upstream, packet)
         else:
             port = self._iotcore_mqtt5_port if login.level == MQTT_5 else self.upstream[1]
             session.connect_to_broker((self.upstream[0], port), login.build_for_iotcore())
+
+    def _refuse_login(self, session: DeviceSession, login: Login) -> None:
+        self._refusal_counts[session.board] += 1
+        if self._broker_mode == NO_ANSWER:
+            self._mute_session(session, "mute")
+        elif self._broker_mode == CLOSED:
+            session.end_stream()
+        elif self._broker_mode != CLOSED_AFTERWARDS:
+            session.end_stream(login.build_answer(self._broker_mode))
+        elif self._refusal_counts[session.board] == 1:
+            self._close_in_order(session, login.build_answer())
+        else:  # the broker has died; a client need not pause between two logins that succeed
+            session.close()
 
     # Events.
 
@@ -217,17 +230,18 @@ class DeviceProxy(LinkProxy):
     async def probe_broker_ports(self) -> dict[str, Any]:
         """What the boards find at the broker's address, and how many logins of each have been refused."""
         behaviours = await asyncio.gather(*(port.probe() for port, _owner in self._ports))
-        refusals = {board: count for board, count in self._refusal_counts.items() if board != NO_BOARD}
+        refusals = {board: times for board, times in self._refusal_counts.items() if board != NO_BOARD}
         return {
             "boards_find": sorted(set(behaviours)),
             "refused_logins": refusals if self._broker_mode in LOGIN_FAULTS else None,
             "connected": [board for board in self.boards if self.count_connections(board)],
         }
 
-    def drop_connections(self) -> None:
+    def drop_connections(self, *, in_order: bool = False) -> None:
+        """in_order: they end with a FIN instead of a reset."""
         for board in self.boards:
             for session in self._list_established_sessions(board):
-                self._cut_session(session)
+                (self._close_in_order if in_order else self._cut_session)(session)
 
     def _boards_under(self, action: str) -> set[str]:
         uplinks, downlinks = self.rules.boards_affected_by(action)
@@ -299,9 +313,15 @@ class DeviceProxy(LinkProxy):
         session.is_established = False
         session.close()
 
+    def _close_in_order(self, session: DeviceSession, last_packet: bytes = b"") -> None:
+        """A board that does not read learns of this only at its second write, so it holds a dead connection."""
+        keep_alive_s = cast("Login", session.login).keep_alive_s
+        self._record_cut(session, for_good=True, is_closed=True, keep_alive_s=keep_alive_s)
+        session.end_stream(last_packet)
+
     def _record_cut(self, session: DeviceSession, **fields: Any) -> None:
         connections = self.count_connections(session.board, MIN_HELD_S)
-        self.record_event(session, MqttEventKind.CUT, connections=connections, **fields)
+        self.record_event(session, MqttEventKind.CUT, connections=connections, connection=session.number, **fields)
 
     def _mute_session(self, session: DeviceSession, action: str) -> None:
         """action: of the rule; empty if the broker's machine is off. `for_good`: nothing tells the board at the end."""

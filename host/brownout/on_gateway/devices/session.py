@@ -7,6 +7,7 @@ not decide when a fault applies: proxy.py does.
 from __future__ import annotations
 
 import asyncio
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, cast
@@ -17,10 +18,12 @@ from brownout.on_gateway.links.stream import ImpairedStream, loop_time_s
 from brownout.on_gateway.mqtt_packets import (
     CONNACK,
     CONNECT,
+    DISCONNECT,
     PING_PACKET,
     PINGREQ,
     PUBLISH,
     SUBSCRIBE,
+    UNSUBSCRIBE,
     PacketError,
     packet_bounds,
 )
@@ -87,7 +90,7 @@ class DeviceSide(SessionSide):
 
 
 class DeviceSession(RelaySession):
-    """board: empty until the client is identified, and for clients that are no board."""
+    """board: empty until the client is identified, and for clients that are no board. number: of the connection."""
 
     side_class = DeviceSide
     proxy: DeviceSessionOwner
@@ -95,9 +98,9 @@ class DeviceSession(RelaySession):
     down_side: DeviceSide
     _deliveries: DeliveryFilter  # once the broker is connected
 
-    def __init__(self, proxy: DeviceSessionOwner, board: str, address: str) -> None:
+    def __init__(self, proxy: DeviceSessionOwner, board: str, address: str, number: int) -> None:
         super().__init__(proxy, board)
-        self.address = address
+        self.address, self.number = address, number
         self.login: packets.Login | None = None
         self.is_muted = False  # nothing passes any more, and the board is not told
         self.muted_by = ""  # the action of the rule that did that, if it was one
@@ -107,7 +110,8 @@ class DeviceSession(RelaySession):
         self._muted_bytes = 0
         self._unanswered_since_s: float | None = None  # when the board first sent on the muted connection
         self._still_sending_due_s = 0.0  # from when a packet on the muted connection is reported again
-        self._has_pinged = False
+        self._has_pinged = self._has_said_goodbye = False
+        self._early_changes: list[tuple[MqttEventKind, bytes]] = []  # of subscriptions, sent before the CONNACK
         self._has_path = False  # its next packet ends the silence
         self._retransmission: asyncio.TimerHandle | None = None
         self.is_login_under_way = False  # the broker has yet to answer
@@ -189,9 +193,11 @@ class DeviceSession(RelaySession):
         self._upstream, self.is_login_under_way = address, True
         self._connect_task = asyncio.get_running_loop().create_task(self._connect_to_broker())
 
-    def refuse_login(self, connack: bytes) -> None:
-        self.up_side.write(connack)
-        self.up_side.close_gracefully()  # not a reset, which could overtake the refusal
+    def end_stream(self, last_packet: bytes = b"") -> None:
+        """Closes the board's connection in order: not with a reset, which could overtake the last packet."""
+        self.is_established = False
+        self.up_side.write(last_packet)
+        self.up_side.close_gracefully()
 
     def _forward_to_broker(self, data: bytes) -> None:
         self._inspect_packets(self._uplink_scanner.feed(data), self._inspect_board_packet)
@@ -219,9 +225,14 @@ class DeviceSession(RelaySession):
         elif first_byte >> 4 == SUBSCRIBE:
             self._deliveries.note_subscription()
             for topic_filter, options in packets.parse_subscribe(body, login.level):
-                self.proxy.record_event(self, MqttEventKind.SUBSCRIBE, topic=_decode(topic_filter))
+                self._record_change(MqttEventKind.SUBSCRIBE, topic_filter)
                 if options & packets.NO_LOCAL_OPTION:
                     self.proxy.record_feature(self, packets.NO_LOCAL)
+        elif first_byte >> 4 == UNSUBSCRIBE:
+            for topic_filter in packets.parse_unsubscribe(body, login.level):
+                self._record_change(MqttEventKind.UNSUBSCRIBE, topic_filter)
+        elif first_byte >> 4 == DISCONNECT:
+            self._has_said_goodbye = True
         elif first_byte >> 4 == PUBLISH:
             self.proxy.message_count += 1
             topic, payload = packets.parse_publish(first_byte, body, login.level)
@@ -233,6 +244,13 @@ class DeviceSession(RelaySession):
                 self.proxy.record_feature(self, packets.TOPIC_ALIASES)
             if topic and topic == login.will_topic and payload != login.will_payload:
                 self.proxy.record_event(self, MqttEventKind.ONLINE, topic=_decode(topic), text=_decode(payload))
+
+    def _record_change(self, kind: MqttEventKind, topic_filter: bytes) -> None:
+        """A client need not wait for its CONNACK, but its subscriptions belong to the session that this begins."""
+        if self.is_login_under_way:
+            self._early_changes.append((kind, topic_filter))
+        else:
+            self.proxy.record_event(self, kind, topic=_decode(topic_filter), connection=self.number)
 
     def _record_first_ping(self) -> None:
         if not self._has_pinged:
@@ -260,16 +278,28 @@ class DeviceSession(RelaySession):
         elif first_byte >> 4 == CONNACK and len(body) > 1:
             self.is_established, self.is_login_under_way = body[1] == 0, False
             self.established_s = loop_time_s()
-            self.proxy.record_event(
-                self,
-                MqttEventKind.LOGIN,
-                accepted=self.is_established,
-                protocol=packets.PROTOCOL_NAMES[login.level] + (" over WebSocket" if self.up_side.framing else ""),
-                keep_alive_s=login.keep_alive_s,
-                will_topic=_decode(login.will_topic),
-                will_text=_decode(login.will_payload),
-                connections=self.proxy.count_connections(self.board),
-            )
+            self._record_login(login, connack_flags=body[0])
+            while self._early_changes and self.is_established:
+                self._record_change(*self._early_changes.pop(0))
+
+    def _record_login(self, login: packets.Login, connack_flags: int) -> None:
+        """`session_id` stands for the client identifier, which may be a secret. In MQTT 3.1, `has_session` is None."""
+        self.proxy.record_event(
+            self,
+            MqttEventKind.LOGIN,
+            accepted=self.is_established,
+            protocol=packets.PROTOCOL_NAMES[login.level] + (" over WebSocket" if self.up_side.framing else ""),
+            keep_alive_s=login.keep_alive_s,
+            will_topic=_decode(login.will_topic),
+            will_text=_decode(login.will_payload),
+            connections=self.proxy.count_connections(self.board),
+            connection=self.number,
+            session_id=zlib.crc32(login.client_id) if login.client_id else -self.number,
+            keeps_session=login.keeps_session,
+            has_session=bool(connack_flags & packets.SESSION_PRESENT_FLAG)
+            if login.level >= packets.MQTT_3_1_1
+            else None,
+        )
 
     # What faults do.
 
@@ -346,7 +376,8 @@ class DeviceSession(RelaySession):
         muted_data, self._muted_data, self._muted_bytes = self._muted_data, [], 0
         self.is_muted, self.is_established, self.muted_by = False, True, ""
         self._unanswered_since_s = self._retransmission = None
-        self.proxy.record_event(self, MqttEventKind.RESUMED, connections=self.proxy.count_connections(self.board))
+        connections = self.proxy.count_connections(self.board)
+        self.proxy.record_event(self, MqttEventKind.RESUMED, connections=connections, connection=self.number)
         self.release_delayed_messages()
         for side, data in muted_data:
             (self.on_broker_data if side.is_downlink else self.on_board_data)(data)
@@ -378,7 +409,10 @@ class DeviceSession(RelaySession):
 
     def close(self) -> None:
         if self.is_established:
-            self.proxy.record_event(self, MqttEventKind.CLOSED, age_s=round(loop_time_s() - self.established_s, 3))
+            age_s = round(loop_time_s() - self.established_s, 3)
+            self.proxy.record_event(
+                self, MqttEventKind.CLOSED, age_s=age_s, connection=self.number, said_goodbye=self._has_said_goodbye
+            )
         self._cancel_timers()
         super().close()
 

@@ -171,12 +171,12 @@ class ControlServer:
             raise CommandError("the proxy serves Brownout's firmware; was it restarted?")
         if args == ["events"]:
             return proxy.pop_events()
-        if args == ["drop"]:
-            proxy.drop_connections()
+        if args in (["drop"], ["close"]):
+            proxy.drop_connections(in_order=args == ["close"])
         elif len(args) == 2 and args[0] == "mode" and args[1] in (ACCEPTS, REFUSES, SILENT, *LOGIN_FAULTS):
             proxy.set_broker_mode(args[1])
         elif args != ["probe"]:
-            raise CommandError("devices takes one of: events, probe, drop, mode MODE")
+            raise CommandError("devices takes one of: events, probe, drop, close, mode MODE")
         return await proxy.probe_broker_ports() if args == ["probe"] else {}
 
 

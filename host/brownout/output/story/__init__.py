@@ -110,9 +110,14 @@ def read_story(verdict: VerdictDocument, folder: Path | None) -> Story | None:
         return None
     if folder is None:
         return tell_story(verdict, History([], [], [], [], {}, {}))
-    plan = read_plan(folder) if (folder / PLAN).exists() else {}
-    manifest = read_manifest(folder)
-    return tell_story(verdict, History([], [], read_faults(folder), [], manifest, plan), folder)
+
+    # The faults of an outage test are in the folder of the trial that failed.
+    first: Mapping[str, Any] = verdict.get("first") or {}
+    trials = [trial["folder"] for trial in read_manifest(folder).get(TRIALS_KEY, ())]
+    source = folder / first["folder"] if first.get("folder") in trials else folder
+    source = source if (source / PLAN).exists() else folder
+    plan = read_plan(source) if (source / PLAN).exists() else {}
+    return tell_story(verdict, History([], [], read_faults(source), [], read_manifest(source), plan), folder)
 
 
 def tell_story(verdict: VerdictDocument, history: History, folder: Path | None = None) -> Story | None:

@@ -13,7 +13,7 @@ from typing import Any
 
 from ...checkers.analysis.run.run import Run
 from ...history.consoles.tracebacks import LAB_FRAME
-from ...history.types import BoardEvent
+from ...history.types import DEAD_CONNECTION, BoardEvent
 from ...output.report.time_format import format_duration
 from ...output.story.clock import RunClock
 from .checks.uptime import NETWORK, POWER, sorted_board_events, under_test_config
@@ -130,6 +130,8 @@ def _format_event(event: BoardEvent) -> str:
     fields = event.fields
     if event.kind == POWER:
         return "reset" if fields["why"] == "reset" else f"power {'on' if fields['there'] else 'off'}"
+    if event.kind == NETWORK and fields["why"] == DEAD_CONNECTION:
+        return "end of the time to notice that its connection is dead" if fields["there"] else "its connection is dead"
     if event.kind == NETWORK:
         return f"network {'back' if fields['there'] else 'gone'}"
     return str(fields["text"]) if event.kind == "line" else f"{fields['topic']} {fields['payload']}"

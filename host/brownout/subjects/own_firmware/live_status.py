@@ -15,6 +15,7 @@ from ...checkers import check_to_json, run_checks
 from ...checkers.analysis.timeline.timebase import TimeConverter
 from ...history.folder import load_history
 from ...history.stored_plan import StoredPlan
+from ...history.types import DEAD_CONNECTION
 from ...history.verdict import CheckDocument
 from ...output.report import incidents
 from ...output.report.time_format import format_duration
@@ -22,6 +23,10 @@ from .checks.uptime import max_work_pause_ns
 
 MAX_FINDING_GROUPS = 20  # the most groups of findings shown per check
 MAX_EVENT_DELAY_NS = 1_000_000_000  # how late events may reach the file
+
+
+def _describe_finding(finding: Mapping[str, Any]) -> str:
+    return f"{finding['outage']}: {finding['detail']}" if "outage" in finding else str(finding["detail"])
 
 
 class FirmwareStatus:
@@ -34,6 +39,7 @@ class FirmwareStatus:
         self.now_ns = 0
         self.schedule_delay_s = 0.0  # how far the campaign is behind schedule, since faults wait for boards to recover
         self._duration_s = plan.duration_s
+        self._board_names = sorted(board["name"] for board in plan.boards)
         self._silence_limit_ns = max_work_pause_ns(plan.under_test["every_s"]) + MAX_EVENT_DELAY_NS
 
     def on_event(self, event: Mapping[str, Any]) -> None:
@@ -75,11 +81,11 @@ class FirmwareStatus:
                 "check": check["name"],
                 "count": incidents.format_finding_count(len(group["findings"])),
                 "boards": group["boards"],
-                "detail": group["findings"][-1]["detail"],
+                "detail": _describe_finding(group["findings"][-1]),
             }
             for check in checks
             if check["verdict"] == "invalid"
-            for group in incidents.group_similar_findings(incidents.list_findings(check), sorted(self.boards))[
+            for group in incidents.group_similar_findings(incidents.list_findings(check), self._board_names)[
                 :MAX_FINDING_GROUPS
             ]
         ]
@@ -98,7 +104,7 @@ class FirmwareStatus:
         if not board["power"]:
             state = "no power"
         elif board["gone"]:
-            state = "no network"
+            state = "dead connection" if board["gone"] == {DEAD_CONNECTION} else "no network"
         elif self.now_ns - max(last_working_ns or 0, board["back_ns"]) > self._silence_limit_ns:
             state = "not working"
         else:

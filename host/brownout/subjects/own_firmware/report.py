@@ -14,7 +14,7 @@ from markupsafe import Markup
 
 from ...checkers.analysis.run.run import Run
 from ...history.evidence_types import with_types
-from ...history.folder import TRIALS_KEY, load_history
+from ...history.folder import TRIALS_FOLDER, TRIALS_KEY, load_history
 from ...history.stored_plan import StoredPlan
 from ...history.verdict import CheckDocument, VerdictDocument
 from ...output.report import convergence, incidents, page, svg, timelines
@@ -22,14 +22,15 @@ from ...output.report.time_format import format_back_after, format_duration
 from ...output.report_part import LiveSection, ReportPart
 from ...output.story import tell_story
 from ...util.plurals import format_count
-from .checks.uptime import NETWORK, POWER, sorted_board_events, under_test_config
-from .checks.work_timeline import OutagePeriod, WorkTimeline, merge_periods
+from .checks.uptime import POWER, sorted_board_events, under_test_config
+from .checks.work_timeline import WorkTimeline, subtract_periods
 from .excerpts import BoardOutputExcerpter
 from .live_status import FirmwareStatus
 
 FOLDER = Path(__file__).parent
 LANE_HEIGHT = 30.0
 LONG_RUN_LANE_HEIGHT = 46.0
+DEAD_CONNECTION_HEIGHT = 3.0
 MAX_FAULT_ROWS = 12  # up to this many faults get a row each
 MAX_SHADED_FAULTS = 40  # shading more faults than this would cover the lanes
 MAX_EXCERPTS = 50  # per check
@@ -75,8 +76,10 @@ def render_outage_report(folder: Path, verdict: VerdictDocument) -> str:
         stopped=_describe_early_stop(run),
         outages=outages,
         trial_kind=under_test_config(run).only,
+        is_in_run=under_test_config(run).is_trial and folder.absolute().parent.name == TRIALS_FOLDER,
         bug=page.build_story_context(tell_story(verdict, run.history), folder),
         is_night=is_long_run,
+        has_dead_connection=any(WorkTimeline(run, board).dead_connections for board in run.boards),
         bound_s=under_test_config(run).back_within_s,
         strip=incidents.headline_metrics(checks),
         groups=groups,
@@ -216,12 +219,18 @@ def _board_lanes_chart(run: Run, groups: Mapping[str, Sequence[Mapping[str, Any]
 
 def _draw_board_activity(run: Run, board: str, scale: svg.AxisScale, y: float) -> Iterator[Markup]:
     """Draws signs of work and boots, shaded while the board had no power or no network."""
-    for resource, style in ((POWER, "power"), (NETWORK, "link")):
-        spans = (OutagePeriod(*excuse.in_place) for excuse in run.stretches.excuses(board, causes=(resource,)))
-        for period in (period for period in merge_periods(spans) if period.until_ns > period.from_ns):
-            left_x, right_x = scale(period.from_ns / 1e9), scale(period.until_ns / 1e9)
-            title = f"{board} without {resource} from {scale.name_moment(period.from_ns / 1e9)}"
-            yield svg.rectangle(left_x, y + 1, right_x - left_x, LANE_HEIGHT - 2, f"shade {style}", title)
+    timeline = WorkTimeline(run, board)
+    network_outages = subtract_periods(timeline.network_outages, timeline.dead_connections)
+    for periods, words, style, height in (
+        (timeline.power_cuts, "without power", "shade power", LANE_HEIGHT - 2),
+        (network_outages, "without network", "shade link", LANE_HEIGHT - 2),
+        (timeline.dead_connections, "may hold a dead connection", "bar link", DEAD_CONNECTION_HEIGHT),
+    ):
+        for period in (period for period in periods if period.until_ns > period.from_ns):
+            from_s, until_s = period.from_ns / 1e9, period.until_ns / 1e9
+            title = f"{board} {words} from {scale.name_moment(from_s)} to {scale.name_moment(until_s)}"
+            left_x, top_y = scale(from_s), y + LANE_HEIGHT - 1 - height
+            yield svg.rectangle(left_x, top_y, scale(until_s) - left_x, height, style, title)
     working_positions, boot_positions = (
         [scale(event.received_ns / 1e9) for event in sorted_board_events(run, board, kind)]
         for kind in ("works", "boot")

@@ -100,7 +100,8 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
         """Figures are measured on a single timeline, so the outages come one after the other."""
         if not self.under_test.by_kind:
             return campaign
-        outages = [one for one in group_into_outages(campaign.faults) if self.under_test.only in ("", name_outage(one))]
+        kinds = self.under_test.chosen_kinds
+        outages = [one for one in group_into_outages(campaign.faults) if not kinds or name_outage(one) in kinds]
         if not outages:
             raise UsageError(f"{campaign.source} has no outage {self.under_test.only!r}")
         under_test = replace(self.under_test, by_kind=False, only="", labs=0)

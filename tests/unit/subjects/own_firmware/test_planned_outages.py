@@ -9,7 +9,7 @@ from brownout import load_rig
 from brownout.config.campaign.file import load_campaign
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.campaign.under_test import UnderTest
-from brownout.config.faults.outage_kinds import OUTAGE_KINDS, group_into_outages, name_outage
+from brownout.config.faults.outage_kinds import CLOSING_KINDS, OUTAGE_KINDS, group_into_outages, name_outage
 from brownout.errors import UsageError
 from brownout.history.types import Check, Verdict
 from brownout.on_gateway.devices import lwip
@@ -32,7 +32,7 @@ def plan_campaign(*, night=False, **device):
 def test_every_kind_is_tried_however_slow_the_device(keep_alive_s, period_s, tmp_path):
     campaign = plan_campaign(keep_alive_s=keep_alive_s, period_s=period_s, writes_flash=True)
     trials = split_into_trials(campaign)
-    assert {trial.kind for trial in trials} == {*OUTAGE_KINDS, "uptime"}
+    assert {trial.kind for trial in trials} == {*OUTAGE_KINDS, *CLOSING_KINDS, "uptime"}
     assert sum(len(trial.campaign.faults) for trial in trials) == len(campaign.faults)
     for trial in trials:
         (tmp_path / "trial.toml").write_text(format_campaign(trial.campaign))

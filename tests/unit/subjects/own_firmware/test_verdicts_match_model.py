@@ -65,7 +65,11 @@ def find_checks_without_evidence(case):
     # The plan is random, so it may lack the outage that would test a key such as `alone`.
     run = Run(case.history)
     if case.verdict == "unknown":
-        names |= {check.name for check in run_rows(find_rows(run), run) if not check.tested}
+        checks = run_rows(find_rows(run), run)
+        names |= {check.name for check in checks if not check.tested}
+        listening = next(check for check in checks if check.name == "still listens")
+        if listening.verdict == "valid" and not listening.metrics["outages"]:  # it has tested only subscriptions
+            names.add("still listens")
         if any(check.detail.startswith("`staggered` went untested: no two boards") for check in case.checks):
             names.add("reconnects")
     return names

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, cast
 
+from ....history.fault_dates import date_end
 from ....history.finding_kinds import FindingKind
 from ....history.verdict import FirstViolation
 from .run import Run
@@ -51,7 +52,11 @@ def violation_time_s(check: Mapping[str, Any]) -> float:
 def _describe_fault_context(run: Run, at_s: float) -> dict[str, Any]:
     """Describes the faults in effect at a time or, if there were none, how long ago the last one was healed."""
     at_ns = run.zero_ns + round(at_s * 1e9)
-    active_outages = [outage for outage in run.outages if outage.overlaps(at_ns, at_ns)]
+
+    # A fault of a link is recorded as healed only after a wait for its boards. It ends as in the steps of the story.
+    ends = {outage.fault: date_end(run.fault_records[outage.fault]) for outage in run.outages}
+    ends_ns = {fault: end.at_ns for fault, end in ends.items() if end is not None and end.at_ns < at_ns}
+    active_outages = [one for one in run.outages if one.overlaps(at_ns, at_ns) and one.fault not in ends_ns]
     planned_faults = run.history.planned_faults()
     labels = {
         outage.fault: f"{outage.kind.replace('_', ' ')} {_format_fault_targets(planned_faults, outage, run)}".strip()
@@ -59,13 +64,13 @@ def _describe_fault_context(run: Run, at_s: float) -> dict[str, Any]:
     }
     if labels:
         return {"when": f"under {', '.join(labels.values())}", "faults": list(labels)}
-    healed_outages = [outage for outage in run.outages if outage.until_ns is not None and outage.until_ns < at_ns]
+    healed_outages = [outage for outage in run.outages if outage.fault in ends_ns]
     if not healed_outages:
         return {
             "when": "before the first fault" if run.outages or run.piece.has_faults_to_come else "without any fault"
         }
-    last_outage = max(healed_outages, key=lambda outage: outage.until_ns or 0)
-    since_s = (at_ns - (last_outage.until_ns or 0)) / 1e9
+    last_outage = max(healed_outages, key=lambda outage: ends_ns[outage.fault])
+    since_s = (at_ns - ends_ns[last_outage.fault]) / 1e9
     label = f"{last_outage.kind.replace('_', ' ')} {_format_fault_targets(planned_faults, last_outage, run)}".strip()
     return {
         "when": f"{since_s:.1f} s after {label} was healed",

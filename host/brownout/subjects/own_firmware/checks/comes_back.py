@@ -250,14 +250,14 @@ class SilenceReporter:
             return f"{board} did not work {times_text}" + (
                 f": {wrap_text}" if wrap_text else ", and no fault explains that" + self._suggest_needs(silence)
             )
-        if detail := describe_unnoticed_dead_connection(
-            run, board, silence.from_ns, silence.from_ns + silence.allowed_ns
-        ):
+        if detail := self._describe_unnoticed_connection(silence):
             return detail
         outage = self._timeline.find_excused_period(silence.from_ns)
         faults = find_last_faults(run, self._timeline, silence.from_ns)
         fault_kinds, kinds_text = {fault.kind for fault in faults}, join_fault_names(faults)
         reference = f"the end of {kinds_text}" if kinds_text else "a start without a fault"
+        if any(period.until_ns == silence.from_ns for period in self._timeline.dead_connections):
+            reference = "the end of its dead connection"  # which has outlasted the fault
         if not kinds_text and outage in self._timeline.announced_restarts:
             reference = "the restart that it announced"
         if needed := next((lack.needed for lack in self._timeline.lacks if lack.until_ns == silence.from_ns), ""):
@@ -279,6 +279,10 @@ class SilenceReporter:
                 Rule.IDLE_AFTER_LOGIN,
             )
         return f"{detail} at {run.moment(silence.from_ns)}" + ending
+
+    def _describe_unnoticed_connection(self, silence: WorkSilence) -> Diagnosis | str:
+        deadline_ns = silence.from_ns + silence.allowed_ns
+        return describe_unnoticed_dead_connection(self._run, self._board, silence.from_ns, deadline_ns)
 
     def _suggest_needs(self, silence: WorkSilence) -> Diagnosis | str:
         """For a silence that began just when a fault took other boards away."""
@@ -353,7 +357,9 @@ class SilenceReporter:
         # A pause that another board's fault has caused began just before that fault, so it is dated by its limit.
         is_caused_elsewhere = not silence.follows_outage and self._suggest_needs(silence)
         at_ns = silence.from_ns + (silence.allowed_ns if is_caused_elsewhere else 0)
-        note = "its time to recover begins" if silence.follows_outage else "shows no work"
+        note = "does not work again" if silence.follows_outage else "shows no work"
+        if silence.follows_outage and self._describe_unnoticed_connection(silence):
+            note = "has not noticed in time that its connection is dead"
         return lines or [*last_line, {"board": self._board, "at_s": at_ns / 1e9, "note": note}]
 
 

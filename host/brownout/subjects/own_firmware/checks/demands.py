@@ -24,6 +24,7 @@ from .agreement import (
 from .one_leader import ELECTIONS_KEY
 from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
 from .shown_states import SINGLE_KEY
+from .still_listens import NO_ANSWERS
 from .uptime import under_test_config
 
 CUT_AFTER_STORING = "add a power cut that comes after a board has stored a new value"
@@ -131,7 +132,8 @@ DEMANDS = (
     Demand(("under_test.alone",), "`alone`", "works alone", _if_set(_names_local_work),
            "add a network outage that lasts several times `every_s`"),
     Demand(("under_test.ask",), "`ask`", "still listens", _asks_for_answers,
-           "send a request that the firmware answers, a few times before the first fault; or remove `ask`"),
+           "send a request that the firmware answers, a few times before the first fault; or remove `ask`",
+           lambda _run, check: "" if check.metrics.get("outages") else NO_ANSWERS),
     Demand(("under_test.staggered",), "`staggered`", "reconnects", _if_set(lambda one: one.staggered),
            "let three boards or more retry through a long `broker_refuse` or `broker_kill`; or remove `staggered`",
            _find_gap_in_retries),

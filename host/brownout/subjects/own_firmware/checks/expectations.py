@@ -1,6 +1,6 @@
 """What a board did before an outage, and is therefore expected to do again after it: connect, answer, say "online".
 
-Also to open as many connections as it had, and to publish its configuration to a broker that has lost it.
+Also to open as many connections as it had, to subscribe, and to publish its configuration to a broker that has lost it.
 
 The run follows these expectations as they arise, and lets the next fault wait for them. The checks build them again
 from the record. Gives no verdicts.
@@ -9,7 +9,7 @@ from the record. Gives no verdicts.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from ....checkers.analysis.run.run import Run
@@ -17,10 +17,12 @@ from ....config.campaign.under_test import TOPIC, UnderTest
 from ....history.types import BoardEvent, MqttEventKind
 from ..projects.activity import JOINED_WIFI, LOST_WIFI
 from .answers import AnswerChannel, AnswerFinder
+from .subscriptions import SubscriptionTracker
 from .uptime import NETWORK, POWER, event_time_ns, max_work_pause_ns, sorted_board_events, under_test_config
-from .work_timeline import OutagePeriod, WorkTimeline, merge_periods
+from .work_timeline import OutagePeriod, WorkTimeline, merge_periods, subtract_periods
 
 CONNECT, ANSWER, ONLINE, ALL_CONNECTIONS, CONFIGURATION = "connect", "answer", "online", "connections", "configuration"
+SUBSCRIPTIONS = "subscriptions"  # all that it had; expected from a login until it has them, or an outage begins
 JOIN = "join"  # Wi-Fi, for a board whose login at a broker does not show that
 # Retained topics that describe a device, as Home Assistant's discovery and Homie have them. Its state is not meant.
 CONFIGURATION_TOPIC = re.compile(r"(?:^|/)(?:config|discovery)$|/discovery/|/\$(?:homie|description|nodes)$")
@@ -28,8 +30,8 @@ CONFIGURATION_TOPIC = re.compile(r"(?:^|/)(?:config|discovery)$|/discovery/|/\$(
 BIRTH_TOPIC = re.compile(r"(?:homeassistant|hass|ha)/status")
 # `back_within_s` is about the sign of work. If that needs no broker, reconnecting may take as long as a usual back-off.
 MIN_RECONNECT_TIMEOUT_S = 120
-OUTPUT_KINDS = ("asked", "boot", "line", "message")
-EVENT_KINDS = frozenset((POWER, NETWORK, JOINED_WIFI, LOST_WIFI, *OUTPUT_KINDS, *MqttEventKind))
+OUTPUT_KINDS = ("asked", "line", "message")
+EVENT_KINDS = frozenset((POWER, NETWORK, JOINED_WIFI, LOST_WIFI, "boot", *OUTPUT_KINDS, *MqttEventKind))
 
 
 @dataclass(eq=False)
@@ -42,6 +44,7 @@ class Expectation:
     channel: AnswerChannel | None = None
     met_ns: int | None = None
     topic: str = ""  # of a CONFIGURATION
+    missing_topics: Sequence[str] = ()  # of SUBSCRIPTIONS: those that it still lacked when its time was over
 
     @property
     def since_ns(self) -> int:
@@ -63,10 +66,13 @@ class ExpectationTracker:
             CONNECT: timeout_ns if works_by_broker else max(timeout_ns, MIN_RECONNECT_TIMEOUT_S * 10**9),
             JOIN: max(timeout_ns, MIN_RECONNECT_TIMEOUT_S * 10**9),
             ANSWER: timeout_ns + int(3e9 * under_test.ask.every_s if under_test.ask else 0),
-            **dict.fromkeys((ONLINE, ALL_CONNECTIONS, CONFIGURATION), timeout_ns),
+            **dict.fromkeys((ONLINE, ALL_CONNECTIONS, CONFIGURATION, SUBSCRIPTIONS), timeout_ns),
         }
         self._works_by_network = under_test.needs_network(board)
         self._answer_finder = under_test.ask and AnswerFinder(under_test.ask)
+        self._subscriptions = SubscriptionTracker(
+            [under_test.topic_for_board(board, topic_filter) for topic_filter in under_test.optional_subscriptions]
+        )
         self._all: list[Expectation] = []
         self._unmet: dict[tuple[str, AnswerChannel | str | None], Expectation] = {}
         self._missing: set[str] = set()  # POWER, and the reasons why it has no network
@@ -87,6 +93,33 @@ class ExpectationTracker:
         return [expectation for expectation in self._unmet.values() if expectation.is_founded]
 
     def feed(self, event: BoardEvent) -> None:
+        self._follow_connections(event)
+        if event.kind not in OUTPUT_KINDS:
+            self._follow_subscriptions(event)
+
+    def _follow_subscriptions(self, event: BoardEvent) -> None:
+        subscriptions, key = self._subscriptions, (SUBSCRIPTIONS, None)
+        has_changed = subscriptions.feed(event)
+        has_connected = has_changed and event.kind in (MqttEventKind.LOGIN, MqttEventKind.RESUMED)
+        if has_connected and subscriptions.expects_any and key not in self._unmet:
+            self._expect(SUBSCRIPTIONS, event)
+            self._unmet[key].timeout_ns += subscriptions.usual_delay_ns
+        if (expectation := self._unmet.get(key)) is None:
+            return
+
+        # The two events may have been fetched apart, and so be dated a few milliseconds out of order.
+        at_ns = max(event_time_ns(event), expectation.since_ns)
+        if has_changed and subscriptions.is_connected:
+            missing_topics = subscriptions.find_missing()
+            if not missing_topics:
+                subscriptions.accept_changes()
+                self._meet(SUBSCRIPTIONS, at_ns)
+            if missing_topics or at_ns <= expectation.since_ns + expectation.timeout_ns:
+                expectation.missing_topics = missing_topics
+        elif self._missing and not subscriptions.is_connected:  # its next login renews the expectation
+            self._meet(SUBSCRIPTIONS, at_ns)
+
+    def _follow_connections(self, event: BoardEvent) -> None:
         if event.kind in (POWER, NETWORK):
             self._on_supply_change(event)
         elif event.kind in (JOINED_WIFI, LOST_WIFI):
@@ -190,15 +223,12 @@ class BoardExpectations:
         reconnections = (
             [] if expectation.kind == CONNECT else [OutagePeriod(*self.span_of(other)) for other in self.of(CONNECT)]
         )
-        periods = []
-        for excuse in merge_periods(
+        excuses = merge_periods(
             period
             for period in (*self.timeline.excused_periods, *reconnections)
             if period.until_ns > from_ns and period.from_ns < until_ns
-        ):
-            periods.append((from_ns, excuse.from_ns))
-            from_ns = excuse.until_ns
-        return [period for period in (*periods, (from_ns, until_ns)) if period[1] > period[0]]
+        )
+        return [(part.from_ns, part.until_ns) for part in subtract_periods([OutagePeriod(from_ns, until_ns)], excuses)]
 
     def span_of(self, expectation: Expectation) -> tuple[int, int]:
         return expectation.since_ns, expectation.met_ns or self._run.ended_ns

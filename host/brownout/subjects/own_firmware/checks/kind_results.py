@@ -15,6 +15,7 @@ from ....checkers.evidence import finding_to_json
 from ....checkers.finding import Finding
 from ....config.campaign.under_test import UnderTest
 from ....config.faults.outage_kinds import (
+    CLOSING_KINDS,
     MANY_RECONNECTS,
     OUTAGE_KINDS,
     POWER_CUT,
@@ -125,7 +126,8 @@ def build_outage_rows(results: Iterable[KindResult], under_test: UnderTest) -> l
     for name in OUTAGE_KINDS:
         if reason := under_test.not_applicable.get(name):
             worst.setdefault(name, KindResult(name, NOT_APPLICABLE, reason))
-        reason = "this run tries one kind" if under_test.only else "not in the campaign"
+        reasons_by_count = {0: "not in the campaign", 1: "this run tries one kind"}
+        reason = reasons_by_count.get(len(under_test.chosen_kinds), "this run tries other kinds")
         worst.setdefault(name, KindResult(name, NOT_TRIED, reason))
     return [
         cast("OutageRow", asdict(worst[name])) for name in (*OUTAGE_KINDS, *sorted(worst.keys() - OUTAGE_KINDS.keys()))
@@ -288,6 +290,8 @@ def _advise_on_crash(run: Run, kind: str, crash: Mapping[str, Any], from_ns: int
     if kind in PROJECT_KINDS:
         remedy = PROJECT_KINDS[kind].remedy
         return f"catch it, and {remedy}" if crash["error"].startswith("OSError") else remedy
+    if kind in CLOSING_KINDS and not crash["error"].startswith("OSError"):
+        return CLOSING_KINDS[kind].remedy
     if kind in POWER_KINDS:
         return _advise_on_crash_in_power_cut(run, crash["board"], crash["at_ns"], from_ns)
     boots = sorted_board_events(run, crash["board"], "boot")

@@ -19,8 +19,12 @@ def report_if_overdue(
     describe: Callable[[int], Diagnosis | str],
     findings: Findings,
     console_gaps: Sequence[tuple[int, int]] = (),
+    note: str = "",
 ) -> bool:
-    """Returns whether there was anything to report. describe: takes the time from which the board could have acted."""
+    """Returns whether there was anything to report.
+
+    describe: takes the time from which the board could have acted. note: what it does then, for the failure's steps.
+    """
     board = expectation.cause.board
     period = expectations.find_overdue_period(expectation)
     if period is None:
@@ -30,7 +34,7 @@ def report_if_overdue(
         detail = f"the run ended before {board} had to be back, so it is unknown whether {describe(last_periods[0][0])}"
         findings.open(detail, expectation.cause)
         return True
-    evidence = {"board": board, "at_s": period[0] / 1e9}
+    evidence = {"board": board, "at_s": period[0] / 1e9} | ({"note": note} if note else {})
     if run.fair_ns(*period, board) <= expectation.timeout_ns:
         findings.open(f"{describe(period[0])}; the machine was too slow to say", evidence)
     elif duration_excluding_ns(*period, console_gaps) <= expectation.timeout_ns:

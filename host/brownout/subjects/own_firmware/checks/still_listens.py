@@ -1,10 +1,12 @@
-"""Checks that a board that answered the host's requests (`ask`) before an outage answers them again after it.
+"""Checks that a board has its subscriptions again after an outage, and answers the host's requests (`ask`) again.
 
 A board that has lost its subscription goes on publishing, so nothing else would show that it no longer takes commands.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections.abc import Sequence
 from functools import partial
 
 from ....checkers.analysis.run.run import Run
@@ -12,32 +14,90 @@ from ....checkers.evidence import Findings
 from ....checkers.finding import Diagnosis
 from ....config.faults.kinds import kinds_where
 from ....history.types import Check
-from ....util.plurals import format_count
+from ....util.plurals import format_count, join_names
 from .answers import DELIVERY
 from .causes import advise, find_last_faults, join_fault_names
-from .expectations import ANSWER, BoardExpectations, Expectation
+from .expectations import ANSWER, SUBSCRIPTIONS, BoardExpectations, Expectation
 from .overdue import is_proven_by, report_if_overdue
 from .uptime import find_console_gaps, sorted_board_events, under_test_config
 
-WRONG = "a board that answered requests before an outage did not answer them after it"
+WRONG = "a board worked again after an outage, but without a subscription that it had, or without answering requests"
+NO_ANSWERS = "no board was seen to answer a request before an outage"
+RENEWALS_KEY = "renewals"  # among the metrics: the outages after which a board had its subscriptions again
+MAX_NAMED_TOPICS = 3
 STATE_LOSING_KINDS = frozenset(kinds_where(lambda kind: kind.loses_sessions))
 SECOND_NS = 1_000_000_000
 
 
 def check(run: Run) -> Check:
     findings = Findings("still listens")
-    if under_test_config(run).ask is None:
-        return findings.not_tested("the campaign sends no requests (`ask`)")
-    outage_count = sum(_check_answers(run, board, findings) for board in run.boards)
-    findings.metrics["outages"] = outage_count
-    if not outage_count:
-        return findings.not_tested("no board was seen to answer a request before an outage")
-    return findings.check(f"{format_count(outage_count, 'outage')}, and requests were answered again after each")
+    has_requests = under_test_config(run).ask is not None
+    answered_count = renewal_count = 0
+    for board in run.boards:
+        expectations = BoardExpectations(run, board, with_answers=has_requests)
+        deaf_from_ns = _check_subscriptions(run, board, expectations, findings)
+        renewal_count += _count_renewals(expectations)
+        answered_count += _check_answers(run, board, expectations, deaf_from_ns, findings)
+    findings.metrics |= {"outages": answered_count, RENEWALS_KEY: renewal_count}
+    if answered_count:
+        return findings.check(f"{format_count(answered_count, 'outage')}, and requests were answered again after each")
+    if renewal_count:
+        return findings.check(f"{format_count(renewal_count, 'outage')}, and no subscription was missing after any")
+    return findings.not_tested(NO_ANSWERS if has_requests else "no outage met a subscription, and there is no `ask`")
 
 
-def _check_answers(run: Run, board: str, findings: Findings) -> int:
-    """Returns the number of outages after which the board answered again."""
-    expectations = BoardExpectations(run, board, with_answers=True)
+def _check_subscriptions(run: Run, board: str, expectations: BoardExpectations, findings: Findings) -> list[int]:
+    """Returns the times of the logins for which it has reported a missing subscription."""
+    works_ns = [event.received_ns for event in sorted_board_events(run, board, "works")]
+    deaf_from_ns = []
+    for expectation in expectations.of(SUBSCRIPTIONS):
+        from_ns, until_ns = expectations.span_of(expectation)
+
+        # A board that hangs or crashes before it subscribes is for other checks.
+        has_worked = bisect_left(works_ns, from_ns) < bisect_left(works_ns, until_ns)
+        if not (expectation.missing_topics and has_worked):
+            continue
+        describe = partial(_describe_missing_subscriptions, run, expectations, expectation)
+        note = f"is connected without a subscription to {_name_topics(expectation.missing_topics)}"
+        if report_if_overdue(run, expectations, expectation, describe, findings, note=note):
+            deaf_from_ns.append(from_ns)
+    return deaf_from_ns
+
+
+def _count_renewals(expectations: BoardExpectations) -> int:
+    timeline = expectations.timeline
+    outages = {
+        timeline.find_excused_period(expectation.since_ns)
+        for expectation in expectations.of(SUBSCRIPTIONS)
+        if not expectation.missing_topics
+    }
+    faults_by_outage = (timeline.find_faults(outage.from_ns, outage.until_ns) for outage in outages if outage)
+    return sum(any(fault.is_proven for fault in faults) for faults in faults_by_outage)
+
+
+def _name_topics(topics: Sequence[str]) -> str:
+    others = [f"{len(topics) - MAX_NAMED_TOPICS} more"] if len(topics) > MAX_NAMED_TOPICS else []
+    return join_names([*topics[:MAX_NAMED_TOPICS], *others])
+
+
+def _describe_missing_subscriptions(
+    run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int
+) -> Diagnosis:
+    outage_text = join_fault_names(find_last_faults(run, expectations.timeline, from_ns))
+    topics_text = _name_topics(expectation.missing_topics)
+    return (
+        f"{expectation.cause.board} connected again{outage_text and f' after {outage_text}'}, but did not subscribe to"
+        f" {topics_text} again for {expectation.timeout_ns / 1e9:.0f} s, from {run.moment(from_ns)}"
+    ) + advise(
+        f"it subscribes once at startup, and so loses {topics_text}",
+        "subscribe after every connect, or list what it needs only once in `optional_subscriptions`",
+    )
+
+
+def _check_answers(
+    run: Run, board: str, expectations: BoardExpectations, deaf_from_ns: Sequence[int], findings: Findings
+) -> int:
+    """Returns the number of outages after which the board answered again. deaf_from_ns: what is reported already."""
     dropped_lines = [
         (event.received_ns - SECOND_NS, event.received_ns) for event in sorted_board_events(run, board, "unkept")
     ]
@@ -47,10 +107,11 @@ def _check_answers(run: Run, board: str, findings: Findings) -> int:
         assert expectation.channel is not None
         describe = partial(_describe_deafness, run, expectations, expectation)
         gaps = console_gaps if expectation.channel.is_on_console else []
-        if expectation.since_ns < reported_until_ns:
+        from_ns, until_ns = expectations.span_of(expectation)
+        if from_ns < reported_until_ns or any(from_ns <= deaf_ns < until_ns for deaf_ns in deaf_from_ns):
             continue
         if report_if_overdue(run, expectations, expectation, describe, findings, gaps):
-            reported_until_ns = expectations.span_of(expectation)[1]
+            reported_until_ns = until_ns
         elif expectation.channel.method != DELIVERY and is_proven_by(expectations, expectation):
             answered_outages.add(expectations.timeline.find_excused_period(expectation.met_ns or 0))
     return len(answered_outages)

@@ -13,7 +13,7 @@ from typing import Any
 from ....checkers.analysis.run.own_metrics import find_common_value
 from ....checkers.merging import Combiner, combine_by_name
 from ....history.types import NOTHING_TO_ACT_ON
-from . import agreement, lockstep, one_leader, remembers
+from . import agreement, lockstep, one_leader, remembers, still_listens
 
 
 def _join(lists: Sequence[Sequence[Any]]) -> list[Any]:
@@ -75,7 +75,7 @@ COMBINERS_BY_CHECK: Mapping[str, Mapping[str, Combiner]] = {
         "retries_unseen": all,
         "most_in_a_second": max,
     },
-    "still listens": _sums("outages"),
+    "still listens": _sums("outages", still_listens.RENEWALS_KEY),
     "presence": _sums("wills"),
     "retained": _sums("deliveries"),
     "agreement": {

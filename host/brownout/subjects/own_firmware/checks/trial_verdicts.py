@@ -59,7 +59,7 @@ class TrialVerdicts:
             is_acquitted = result.result == NOT_TRIED and document["verdict"] == Verdict.INVALID
             if self.first is None and (first := document["first"]):
                 detail = first["detail"] if is_acquitted else f"{kind}: {first['detail']}"
-                self.first = {**first, "detail": detail, "outage": kind}
+                self.first = {**first, "detail": detail, "outage": kind, "folder": trial["folder"]}
             if result.result == NOT_TRIED and not (result.has_missed or is_acquitted):
                 results.append(self._skip_trial(kind, trial.get("error", row["detail"])))
             else:

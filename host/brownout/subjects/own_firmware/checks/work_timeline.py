@@ -12,7 +12,7 @@ then on it may not pause for longer than `max_work_pause_ns`. Gives no verdicts.
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import pairwise
@@ -24,7 +24,7 @@ from ....checkers.analysis.timeline.run_index import TRIGGERED_POWER_OFF_KINDS
 from ....config.campaign.under_test import LINE, TOPIC
 from ....config.faults.kinds import SLOWED, WRAPS, kind_named, kinds_where
 from ....config.faults.planned import AMOUNT_PARAMETERS
-from ....history.types import ANNOUNCED_RESTART, MqttEventKind
+from ....history.types import ANNOUNCED_RESTART, DEAD_CONNECTION, MqttEventKind
 from .bench_outages import list_bench_outages
 from .needed_boards import find_lacks
 from .uptime import (
@@ -118,6 +118,18 @@ def merge_periods(periods: Iterable[OutagePeriod]) -> list[OutagePeriod]:
     return merged
 
 
+def subtract_periods(periods: Iterable[OutagePeriod], holes: Sequence[OutagePeriod]) -> list[OutagePeriod]:
+    """The parts of the periods that lie outside the holes, which must be in order."""
+    parts = []
+    for period in periods:
+        from_ns = period.from_ns
+        for hole in (hole for hole in holes if hole.until_ns > period.from_ns and hole.from_ns < period.until_ns):
+            parts.append(OutagePeriod(from_ns, hole.from_ns))
+            from_ns = hole.until_ns
+        parts.append(OutagePeriod(from_ns, period.until_ns))
+    return [part for part in parts if part.until_ns > part.from_ns]
+
+
 class WorkTimeline:
     """One board's signs of work and outages."""
 
@@ -166,6 +178,20 @@ class WorkTimeline:
     @cached_property
     def network_outages(self) -> list[OutagePeriod]:
         return self._merge_excuses(NETWORK)
+
+    @cached_property
+    def dead_connections(self) -> list[OutagePeriod]:
+        """The parts of `network_outages` in which only its dead connection excused the board, and no fault."""
+        events = sorted_board_events(self._run, self._board, NETWORK)
+        periods, missing, since_ns = [], set[str](), 0
+        for event in events:
+            if missing == {DEAD_CONNECTION} and event.received_ns > since_ns:
+                periods.append(OutagePeriod(since_ns, event.received_ns))
+            (missing.discard if event.fields["there"] else missing.add)(event.fields["why"])
+            since_ns = event.received_ns
+        if missing == {DEAD_CONNECTION}:
+            periods.append(OutagePeriod(since_ns, max(since_ns, self._run.ended_ns)))
+        return periods
 
     @cached_property
     def _work_outages(self) -> list[OutagePeriod]:

@@ -226,11 +226,11 @@ class ObservedBroker:
         for board in self._boards:
             self._observer.record_mqtt_event(board, MqttEventKind.WIPED, {})
 
-    def drop_connections(self) -> None:
+    def drop_connections(self, *, in_order: bool = False) -> None:
         """An outage of no length. It has a reason of its own, so that it does not end another fault of the broker."""
         self._observer.record_network_change(self._boards, available=False, reason="dropped")
         try:
-            self._inner.drop_connections()
+            self._inner.drop_connections(in_order=in_order)
         finally:
             self._observer.record_network_change(self._boards, available=True, reason="dropped")
 

@@ -48,10 +48,13 @@ class Trial(NamedTuple):
     other_board: str = ""  # the kind of board on which it repeats another trial
 
 
-def select_outage(campaign: Campaign, kind: str) -> Campaign:
+def select_outage(campaign: Campaign, *kinds: str) -> Campaign:
     if campaign.under_test is None:
         raise UsageError(f"--outage: {campaign.source} has no [under_test], so it is no test of your own firmware")
-    under_test = replace(campaign.under_test, by_kind=True, only=kind, search_s=0.0)
+    if "" in kinds:
+        raise UsageError("--outage: the name is empty; allowed: a kind of outage from the table of results")
+    only = tuple(dict.fromkeys(kinds)) if len({*kinds}) > 1 else kinds[0]
+    under_test = replace(campaign.under_test, by_kind=True, only=only, search_s=0.0)
     return replace(campaign, under_test=under_test, as_written=None)
 
 
@@ -63,7 +66,7 @@ def split_into_trials(campaign: Campaign) -> list[Trial]:
         raise UsageError(f"{campaign.source}: `by_kind` and --outage need [[fault]] tables, and no [nemesis]")
     trials = _build_trials(campaign, under_test)
     if under_test.only:
-        trials = _select_trials(trials, under_test.only, campaign.source)
+        trials = _select_trials(trials, under_test.chosen_kinds, campaign.source)
     if under_test.ask and under_test.ask.also_without:
         trials += [_repeat_trial(trial, "without-ask", ask=None) for trial in trials]
     return trials
@@ -95,12 +98,13 @@ def _name_folder(kind: str, earlier_count: int, under_test: UnderTest) -> str:
     return re.sub(r"\W+", "-", kind.lower()) + (f"-{part + 1}" if part else "")
 
 
-def _select_trials(trials: list[Trial], kind: str, source: str) -> list[Trial]:
+def _select_trials(trials: list[Trial], chosen_kinds: tuple[str, ...], source: str) -> list[Trial]:
     kinds = list(dict.fromkeys(trial.kind for trial in trials))
-    if kind not in kinds:
-        allowed = ", ".join(map(repr, kinds))
-        raise UsageError(f"{source} has no outage {kind!r}{spelling_hint(kind, kinds)}; allowed: {allowed}")
-    return [trial for trial in trials if trial.kind == kind]
+    for kind in chosen_kinds:
+        if kind not in kinds:
+            allowed = ", ".join(map(repr, kinds))
+            raise UsageError(f"{source} has no outage {kind!r}{spelling_hint(kind, kinds)}; allowed: {allowed}")
+    return [trial for trial in trials if trial.kind in chosen_kinds]
 
 
 def _repeat_trial(trial: Trial, suffix: str, **keys: Any) -> Trial:

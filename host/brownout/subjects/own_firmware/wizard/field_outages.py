@@ -20,6 +20,7 @@ from ..projects.chip_facts import LONG_SILENCE_S
 PAUSE_S = 3.0  # between two outages; each also waits until the boards have recovered from the last
 POWER_OFF_S = 2.0
 OUTAGE_S = 5.0  # for an outage that only has to be noticed
+CLOSING_S = 1.0  # for one that is over once the boards have met it
 CONNECT_TIMEOUT_S = 20.0  # how long firmware may wait for an answer; an outage at boot has to last longer
 LONG_OUTAGE_S, LONG_OUTAGE_TRIES = 30.0, 15  # it lasts until both are reached, for firmware that counts either
 NIGHT_OUTAGE_S = 300.0
@@ -223,6 +224,13 @@ def _plan_network_outages(
         yield [_make_fault("broker_drop", for_s, times=RECONNECT_COUNT)]
     yield [_make_fault("broker_kill", outage_s)]
     yield [_make_fault("broker_refuse", OUTAGE_S, reason="not authorised")]
+
+    # A client reads in three places, each of which can meet the end of the stream: at its login, while it sets up its
+    # session, and in its loop.
+    for reason in ("closed", "closed afterwards"):
+        yield [_make_fault("broker_refuse", CLOSING_S, reason=reason)]
+    if targets.holds_connection:
+        yield [_make_fault("broker_drop", CLOSING_S, times=1, way="closed")]
 
 
 def _plan_wifi_outages(targets: FaultTargets, under_test: UnderTest) -> Iterator[list[FaultSpec]]:
