@@ -5,7 +5,7 @@ import time
 
 import network
 
-with open("habit") as file:
+with open("habit") as file:  # noqa: PTH123 - MicroPython has no pathlib
     HABIT = file.read()
 wlan = network.WLAN(network.STA_IF)
 wlan.active(True)
