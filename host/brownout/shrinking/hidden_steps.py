@@ -51,22 +51,17 @@ def _does_nothing(line: Line) -> bool:
 
 
 def list_futile_messages(
-    lines: Sequence[Line],
-    since_ns: float,
-    boards: Collection[str],
-    state_names: set[str],
-    is_own: Callable[[Letter], bool],
+    lines: Sequence[Line], since_ns: float, boards: Collection[str], state_names: set[str], is_watched: bool
 ) -> list[list[Letter]]:
     """The messages that have come before, still arrive after since_ns, and then change none of those values.
 
     Each comes with one letter for every receiver. boards: the failing ones.
+    is_watched: those values are the user's, so they also reveal a retry that has a new number each time.
     """
     arrivals = [(line.turn.received, line) for line in lines if line.turn.received]
     counts = Counter((letter.link, letter.kind, repr(letter.content)) for letter, _line in arrivals)
     series: dict[object, list[tuple[Letter, Line]]] = {}
     for letter, line in arrivals:
-        # A retry may have a new number each time. Only the user's values show whether it is still a retry.
-        is_watched = line.new and (is_own(letter) or isinstance(letter.content, bytes))  # a program's body
         key = letter.link, letter.kind, repr(letter.content)
         if counts[key] > 1 or is_watched:
             series.setdefault(key if counts[key] > 1 else key[:2], []).append((letter, line))

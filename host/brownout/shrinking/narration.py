@@ -199,10 +199,11 @@ class Narrator(InputWatch):
         if until_s is None or not self._violation.has_deadline:
             return []
         lines = [line for line in self.later_lines if line.at_ns <= until_s * 1e9]
-        if self._own_protocols:
+        if self._own_protocols and self._campaign.program is None:
             lines = [line for line in lines if line.turn.received and self._is_own(line.turn.received)]
         told, halfway_ns = [], (self.ended_ns + until_s * 1e9) / 2
-        for letters in list_futile_messages(lines, halfway_ns, self._violation.boards, names, self._is_own):
+        is_watched = bool(self._own_protocols and names)
+        for letters in list_futile_messages(lines, halfway_ns, self._violation.boards, names, is_watched):
             label, receivers = f"keeps getting {letters[0].kind}", sorted(letter.receiver for letter in letters)
             action = label + self._describe_content(letters[0])
             told.append(make_plain_step(receivers, lines[-1].at_ns / 1e9, label, action))

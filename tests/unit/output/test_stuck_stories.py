@@ -91,3 +91,34 @@ def test_refused_message_is_told(tmp_path, symptom, is_numbered):
     assert first.boards == ("b2", "b3")
     assert f"load_offer(first 1, last {limit + 1}, attempt " in first.text
     assert first.text.endswith("from b1: nothing changes")
+
+
+PROGRAM = """
+import json, sys
+for line in sys.stdin:
+    given = json.loads(line)
+    if given["input"] == "boot":
+        me = given["board"]
+    if given["input"] not in ("request", "message"):
+        if me == "b1":
+            print(json.dumps({"send": "all", "body": ["offer", 1, 13]}))
+        print(json.dumps({"wake_ms": 200}))
+    print('"done"', flush=True)
+"""
+
+
+@pytest.mark.long
+def test_program_that_shows_no_values_is_not_said_to_keep_them(tmp_path):
+    (tmp_path / "deaf.py").write_text(PROGRAM, encoding="utf-8")
+    (tmp_path / "c.toml").write_text(
+        """
+        step = [{ board = "b1", request = "put", key = "k", value = "v" }]
+        campaign = { name = "c", duration_s = 1.0, voters = 3 }
+        program = { run = ["python3", "deaf.py"] }
+        checks = { progress_within_s = 2.0 }
+        """,
+        encoding="utf-8",
+    )
+    run = brownout.run(brownout.read_campaign(tmp_path / "c.toml"), SIM_RIG, 1, tmp_path / "runs")
+    (step,) = [step for step in read_story(run.document, run.folder).steps if "keeps getting" in step.text]
+    assert (step.boards, step.text.replace(" ", "")) == (("b2", "b3"), 'eachkeepsgettingoffer["offer",1,13]fromb1')
