@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import json
 import re
+import subprocess
 from pathlib import Path
+from urllib.parse import urljoin
 
 import pytest
 from brownout.output.live.trials import create_follower
-from cli_runner import run_brownout_json, run_in_process
+from cli_runner import BROWNOUT_ARGV, run_brownout_json, run_in_process
+from served_pages import send_http_request
 
 pytestmark = pytest.mark.rest
 
@@ -127,3 +130,38 @@ def test_outage_ends_at_the_same_time_everywhere(tmp_path):
     figures = {figure["words"]: figure["value"] for figure in status["figures"]}
     assert figures.items() >= {"trials finished": "2 of 2", "failed": "1", "faults injected": "2 of 2"}.items()
     assert (status["boards"]["b1"]["starts"], status["broken"][0]["boards"]) == (1, ["b1"])
+
+
+WATCH_BANNER = """window.banners = [];
+new MutationObserver(() => {
+  const banner = document.querySelector('#state').className;
+  if (banners.at(-1) !== banner) banners.push(banner);
+}).observe(document.querySelector('#content'), { subtree: true, attributes: true, childList: true }); true"""
+
+
+@pytest.mark.long
+@pytest.mark.system
+@pytest.mark.needs("chromium")
+def test_live_page_stays_red_after_a_failed_outage(browser, tmp_path):
+    """The trials come one after the other in real time, and only the first fails."""
+    write_campaign(tmp_path, "trusts its session", "labs = 1")
+    command = [*BROWNOUT_ARGV, "run", "valve.toml", "--rig", "virtual", "--seed", "1", "--live", "--plain"]
+    with subprocess.Popen(command, cwd=tmp_path, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as run:
+        url = next(line for line in run.stderr if line.startswith("live page")).split()[-1]
+        browser.open(url)
+        browser.evaluate(WATCH_BANNER)
+        browser.wait_until("document.querySelector('#verdict').textContent === 'invalid so far'")
+        browser.wait_until("document.querySelector('#outages a') !== null")
+        assert browser.evaluate("document.querySelector('#finished').hidden")
+        trial_url = browser.evaluate("document.querySelector('#outages a').href")
+        assert send_http_request(trial_url)[0] == send_http_request(urljoin(trial_url, "../../report.html"))[0] == 200
+        browser.save_screenshot(tmp_path / "during.png")
+        run.communicate()
+        browser.wait_until("!document.querySelector('#finished').hidden")
+    browser.save_screenshot(tmp_path / "after.png")
+    banners = browser.evaluate("banners")
+    assert banners[-1] == "verdict invalid" and {*banners[:-1]} <= {"verdict going"}
+    text = browser.evaluate("document.querySelector('.firmware').innerText")
+    assert re.search(r"3 of 3\s+trials finished\s+1\s+failed\s+4 of 4\s+faults injected", text), text
+    assert "not heard" not in text and "valve/open" in text
+    assert not browser.errors

@@ -5,7 +5,7 @@ import time
 
 import network
 
-with open("habit") as file:  # noqa: PTH123 - MicroPython has no pathlib
+with open("habit") as file:
     HABIT = file.read()
 wlan = network.WLAN(network.STA_IF)
 wlan.active(True)
