@@ -164,4 +164,6 @@ def test_live_page_stays_red_after_a_failed_outage(browser, tmp_path):
     text = browser.evaluate("document.querySelector('.firmware').innerText")
     assert re.search(r"3 of 3\s+trials finished\s+1\s+failed\s+4 of 4\s+faults injected", text), text
     assert "not heard" not in text and "valve/open" in text
+    results = browser.evaluate("[...document.querySelectorAll('#outages .badge')].map((badge) => badge.textContent)")
+    assert results == ["invalid", "valid", "valid"]
     assert not browser.errors

@@ -15,6 +15,7 @@ from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_KEY, VERDIC
 from ...history.in_progress import JsonLinesTail, is_process_alive
 from ...history.types import FaultStage
 from ...history.verdict import VerdictDocument
+from ..report.incidents import SURVIVED_LABEL
 from ..report.time_format import format_back_after
 from .follow import RunFollower, WatchedJsonFile, encode_server_sent_event
 from .run_files import is_inside
@@ -153,7 +154,10 @@ class TrialsState(LiveState):
                 for trial in self._list_trials_with("invalid")
             ]
             status["broken"] = [*failures, *self._shown_status["broken"]]
-        status |= {"boards": self._shown_status["boards"], "figures": [*self._count_trials(), *status["figures"]]}
+
+        # A board that works again has survived its outage, but may have failed that trial in another way.
+        figures = [figure for figure in status["figures"] if figure["words"] != SURVIVED_LABEL]
+        status |= {"boards": self._shown_status["boards"], "figures": [*self._count_trials(), *figures]}
         return snapshot | {"firmware": status | {"left": ""}}
 
     def _count_trials(self) -> list[dict[str, str]]:

@@ -24,6 +24,7 @@ TIME_LABELS = {
     ("one leader", "longest_failover"): "longest fail-over",
 }
 
+SURVIVED_LABEL = "outages survived"
 CheckJson = Mapping[str, Any]
 
 
@@ -35,7 +36,7 @@ def headline_metrics(checks: Sequence[CheckJson]) -> list[dict[str, str]]:
     )
     headlines = []
     for metrics, passed_key, total_key, label in (
-        (recovery_metrics, "survived", "outages", "outages survived"),
+        (recovery_metrics, "survived", "outages", SURVIVED_LABEL),
         (durability_metrics, "kept", "looked_at", "acknowledged values kept across a restart"),
     ):
         if passed_key in metrics and metrics[total_key]:

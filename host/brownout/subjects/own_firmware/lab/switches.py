@@ -201,10 +201,17 @@ def _disconnects(rule: LinkRule) -> bool:
 
 
 class ObservedBroker:
-    """Satisfies DeviceBroker if `inner` does, and otherwise contracts.Broker."""
+    """Satisfies DeviceBroker if `inner` does, and otherwise contracts.Broker. collect_events: see ObservedLink."""
 
-    def __init__(self, inner: Any, observer: BoardObserver, boards: Sequence[str]) -> None:
+    def __init__(
+        self,
+        inner: Any,
+        observer: BoardObserver,
+        boards: Sequence[str],
+        collect_events: Callable[[], None] = lambda: None,
+    ) -> None:
         self._inner = inner
+        self._collect_events = collect_events
         self._observer = observer
         self._boards = boards
         self._is_down = False
@@ -231,6 +238,8 @@ class ObservedBroker:
         self._observer.record_network_change(self._boards, available=False, reason="dropped")
         try:
             self._inner.drop_connections(in_order=in_order)
+            if in_order:  # the time to notice that is part of this outage, so it has to begin before this ends
+                self._collect_events()
         finally:
             self._observer.record_network_change(self._boards, available=True, reason="dropped")
 
@@ -271,6 +280,6 @@ def observe_switches(
         collect_events=collect_link_events,
         has_direct_links=has_direct_links,
     )
-    broker = ObservedBroker(switches.broker, observer, names)
+    broker = ObservedBroker(switches.broker, observer, names, collect_link_events)
     supply = None if switches.supply is None else ObservedSupply(switches.supply, power, names)
     return replace(switches, power=power, link=link, broker=broker, supply=supply)
