@@ -18,7 +18,7 @@ pytestmark = pytest.mark.system
 FINDINGS = {
     "keep-alive-0": ("comes back", "dead connection"),
     "gives-up-at-boot": ("comes back", "it booted before its broker"),
-    "subscribes-once": ("still listens", "did not subscribe to dev/b1/"),
+    "subscribes-once": ("still listens", "without a subscription"),
 }
 ASK = 'ask = { every_s = 1, text = "{count}", topic = "dev/{board}/set" }'
 CAMPAIGN = """
@@ -76,7 +76,7 @@ def test_lost_subscription_is_seen_without_a_message_to_the_board(tmp_path):
     assert (verdict, list(findings), checks["faults"]["metrics"]["proven"]) == ("invalid", ["still listens"], 3), (
         findings
     )
-    assert all(text.startswith("b2 ") and "subscribe to dev/b2/" in text for text in findings["still listens"]), (
+    assert all(text.startswith("b2 ") and "subscription to dev/b2/" in text for text in findings["still listens"]), (
         findings
     )
 

@@ -19,6 +19,9 @@ CAMPAIGN = """
 campaign = {{ name = "loop", duration_s = 60, boards = 1 }}
 fault = [
     {{ kind = "broker_kill", at_s = 12, for_s = 3 }},
+    {{ kind = "broker_refuse", at_s = 18, for_s = 1, reason = "closed" }},
+    {{ kind = "broker_refuse", at_s = 22, for_s = 1, reason = "closed afterwards" }},
+    {{ kind = "broker_drop", at_s = 26, for_s = 1, times = 1, way = "closed" }},
     {{ kind = "broker_refuse", at_s = 30, for_s = 8 }},
     {{ kind = "cycle", select = "all", at_s = 31, for_s = 1 }},
     {last_fault}

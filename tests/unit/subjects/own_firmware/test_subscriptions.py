@@ -62,7 +62,7 @@ class Device:
         self.work(150)
         check = next(one for one in checkers.run_checks(self.script.history()) if one.name == "still listens")
         assert check.verdict != "unknown", check.detail
-        return check.detail.partition("subscribe to ")[2].partition(" again")[0] if check.verdict == "invalid" else ""
+        return check.detail.partition("subscription to ")[2].partition(" for ")[0] if check.verdict == "invalid" else ""
 
 
 @pytest.mark.parametrize(

@@ -36,9 +36,9 @@ from thoroughness import quick_or_long
 
 SHARD_COUNT = 4  # so that several workers share the cases
 CASE_COUNT = quick_or_long(2000, 20_000)  # 100,000 take about one CPU hour
-# Combinations that the first 2,000 lack.
-RARE_SEEDS = (2678, 5287, 17625, 50705, 52177, 53088, 53585, 203089, 205064, 218251, 218628, 218635, 224223,
-              224456, 237899, 242273, 255021, 256515, 262411, 265524, 403348, 404591)  # fmt: skip
+# Combinations that are rare.
+RARE_SEEDS = (1563, 2678, 5287, 17625, 50705, 52177, 53088, 53585, 203089, 205064, 218251, 218628, 218635,
+              224223, 224456, 237899, 242273, 255021, 256515, 262411, 265524, 403348, 404591)  # fmt: skip
 
 
 def overlaps_other_fault(fault_record, records):
@@ -57,6 +57,8 @@ def find_checks_without_evidence(case):
         record.stage == "unproven" and overlaps_other_fault(record, records) for record in records
     ):  # such as a reset of a board that another fault keeps off
         names |= {"faults", "comes back", "remembers"}
+    if case.rig.has_failed and case.rig.defect == "stuck switch":  # the boot that would find the command never comes
+        names.add("retained")
     if any(device.console.has_lost_lines for device in devices):
         names |= {"telemetry", "remembers", "comes back", "works alone", "still listens"}
         names |= {"faults"} if case.rig.has_missed_too_often else set()  # a lost sign of work looks like a miss

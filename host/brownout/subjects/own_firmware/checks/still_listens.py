@@ -83,11 +83,14 @@ def _name_topics(topics: Sequence[str]) -> str:
 def _describe_missing_subscriptions(
     run: Run, expectations: BoardExpectations, expectation: Expectation, from_ns: int
 ) -> Diagnosis:
-    outage_text = join_fault_names(find_last_faults(run, expectations.timeline, from_ns))
+    faults = find_last_faults(run, expectations.timeline, from_ns)
+    outage_text = f" after {join_fault_names(faults)}" if faults else ""
+    has_lost_state = any(fault.kind in STATE_LOSING_KINDS for fault in faults)
     topics_text = _name_topics(expectation.missing_topics)
     return (
-        f"{expectation.cause.board} connected again{outage_text and f' after {outage_text}'}, but did not subscribe to"
-        f" {topics_text} again for {expectation.timeout_ns / 1e9:.0f} s, from {run.moment(from_ns)}"
+        f"{expectation.cause.board} worked again{outage_text}, but without a subscription to {topics_text} for"
+        f" {expectation.timeout_ns / 1e9:.0f} s, from {run.moment(from_ns)}"
+        + (": the broker lost its sessions" if has_lost_state else "")
     ) + advise(
         f"it subscribes once at startup, and so loses {topics_text}",
         "subscribe after every connect, or list what it needs only once in `optional_subscriptions`",
