@@ -7,7 +7,6 @@ not decide when a fault applies: proxy.py does.
 from __future__ import annotations
 
 import asyncio
-import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol, cast
@@ -30,7 +29,8 @@ from brownout.on_gateway.mqtt_packets import (
 
 from . import lwip, packets
 from .deliveries import RETAIN_FLAG, DeliveryFilter, Publications
-from .events import MAX_TEXT_BYTES, MqttEventKind
+from .event_fields import decode_text, describe_login
+from .events import MqttEventKind
 from .socket_filters import resume_acknowledging, stop_acknowledging
 
 if TYPE_CHECKING:
@@ -239,18 +239,18 @@ class DeviceSession(RelaySession):
             self.proxy.publications.add(self.board, topic, payload, is_retained=bool(first_byte & RETAIN_FLAG))
             if topic:
                 is_retained = bool(first_byte & RETAIN_FLAG and payload)
-                self.proxy.record_event(self, MqttEventKind.PUBLISH, topic=_decode(topic), retained=is_retained)
+                self.proxy.record_event(self, MqttEventKind.PUBLISH, topic=decode_text(topic), retained=is_retained)
             elif login.level == packets.MQTT_5:
                 self.proxy.record_feature(self, packets.TOPIC_ALIASES)
             if topic and topic == login.will_topic and payload != login.will_payload:
-                self.proxy.record_event(self, MqttEventKind.ONLINE, topic=_decode(topic), text=_decode(payload))
+                self.proxy.record_event(self, MqttEventKind.ONLINE, topic=decode_text(topic), text=decode_text(payload))
 
     def _record_change(self, kind: MqttEventKind, topic_filter: bytes) -> None:
         """A client need not wait for its CONNACK, but its subscriptions belong to the session that this begins."""
         if self.is_login_under_way:
             self._early_changes.append((kind, topic_filter))
         else:
-            self.proxy.record_event(self, kind, topic=_decode(topic_filter), connection=self.number)
+            self.proxy.record_event(self, kind, topic=decode_text(topic_filter), connection=self.number)
 
     def _record_first_ping(self) -> None:
         if not self._has_pinged:
@@ -274,32 +274,15 @@ class DeviceSession(RelaySession):
             self.proxy.message_count += 1
             topic, _payload = packets.parse_publish(first_byte, body, login.level)
             is_retained = bool(first_byte & RETAIN_FLAG)
-            self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=_decode(topic), retained=is_retained)
+            self.proxy.record_event(self, MqttEventKind.DELIVERY, topic=decode_text(topic), retained=is_retained)
         elif first_byte >> 4 == CONNACK and len(body) > 1:
             self.is_established, self.is_login_under_way = body[1] == 0, False
             self.established_s = loop_time_s()
-            self._record_login(login, connack_flags=body[0])
+            fields = describe_login(login, body, self.number, is_websocket=self.up_side.framing is not None)
+            connections = self.proxy.count_connections(self.board)
+            self.proxy.record_event(self, MqttEventKind.LOGIN, connections=connections, **fields)
             while self._early_changes and self.is_established:
                 self._record_change(*self._early_changes.pop(0))
-
-    def _record_login(self, login: packets.Login, connack_flags: int) -> None:
-        """`session_id` stands for the client identifier, which may be a secret. In MQTT 3.1, `has_session` is None."""
-        self.proxy.record_event(
-            self,
-            MqttEventKind.LOGIN,
-            accepted=self.is_established,
-            protocol=packets.PROTOCOL_NAMES[login.level] + (" over WebSocket" if self.up_side.framing else ""),
-            keep_alive_s=login.keep_alive_s,
-            will_topic=_decode(login.will_topic),
-            will_text=_decode(login.will_payload),
-            connections=self.proxy.count_connections(self.board),
-            connection=self.number,
-            session_id=zlib.crc32(login.client_id) if login.client_id else -self.number,
-            keeps_session=login.keeps_session,
-            has_session=bool(connack_flags & packets.SESSION_PRESENT_FLAG)
-            if login.level >= packets.MQTT_3_1_1
-            else None,
-        )
 
     # What faults do.
 
@@ -415,7 +398,3 @@ class DeviceSession(RelaySession):
             )
         self._cancel_timers()
         super().close()
-
-
-def _decode(data: bytes) -> str:
-    return data[:MAX_TEXT_BYTES].decode(errors="backslashreplace")

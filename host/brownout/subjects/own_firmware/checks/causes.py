@@ -86,7 +86,7 @@ def describe_unnoticed_dead_connection(run: Run, board: str, from_ns: int, deadl
     if cut.fields.get("is_closed"):
         detail = f"{board} did not notice a closed connection in {waited_s:.0f} s, from {run.moment(cut_ns)}"
         return detail + advise(
-            "it takes an empty read for no message, or never reads", "reconnect if a read returns b''"
+            "it ignores the end of the stream", "connect again if a read returns b'' or raises an error"
         )
     detail = f"{board} did not notice a dead connection in {waited_s:.0f} s, from {run.moment(cut_ns)}"
     return detail + _advise_on_dead_connection(run, board, cut.received_ns, deadline_ns)
