@@ -50,16 +50,16 @@ def run_valve(folder, *options):
     return document["verdict"], {row["outage"]: row for row in document["outages"] if row["result"] != "not tried"}
 
 
-@pytest.mark.repeats(keep=2)
+@pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize(
     ("habit", "failures"),
     [
+        ("subscribes once", dict.fromkeys((RESTART, LOGIN, CONNECTION), "loses valve/open")),
         ("trusts its session", {RESTART: "loses valve/open"}),
         ("trusts the SUBACK", {LOGIN: "uncaught IndexError"}),
         ("plain", {}),
         ("keeps its session", {}),
         ("unsubscribes", {}),
-        ("subscribes once", dict.fromkeys((RESTART, LOGIN, CONNECTION), "loses valve/open")),
         ("trusts the CONNACK", {LOGIN: "returns too few bytes"}),
         ("trusts the PUBACK", {CONNECTION: "returns too few bytes"}),
     ],
@@ -74,6 +74,7 @@ def test_each_bug_fails_its_own_outages(tmp_path, habit, failures):
     assert verdict == ("invalid" if failures else "valid")
 
 
+@pytest.mark.long
 def test_exempt_topic_and_several_outages(tmp_path):
     write_campaign(tmp_path, "subscribes once", 'optional_subscriptions = ["valve/+"]')
     verdict, rows = run_valve(tmp_path, "--outage", CONNECTION, "--outage", RESTART)

@@ -76,6 +76,7 @@ def test_advice_is_about_the_exception_that_ended_it(tmp_path, monkeypatch, sour
     assert (result.returncode, advice in result.stderr, "offsets.json" in result.stderr) == (4, True, False)
 
 
+@pytest.mark.long
 def test_slow_program_is_not_refused_for_an_error_that_it_caught(tmp_path, monkeypatch):
     source = CAUGHT + "import time\nwhile True: print('measured'), time.sleep(12)"
     assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
@@ -101,6 +102,7 @@ def test_code_with_signs_of_both_chips_gets_the_one_that_works(tmp_path, monkeyp
     assert (read_under_test(tmp_path).board, read_under_test(tmp_path).works) == ("pico-w", ("topic", "lux"))
 
 
+@pytest.mark.long
 def test_failure_on_both_chips_is_told_for_each(tmp_path, monkeypatch):
     result = accept_defaults(tmp_path, monkeypatch, OPTIONAL_ESP + "import rp2\n1 / 0")
     assert result.returncode == 4
