@@ -155,6 +155,11 @@ class Browser:
         scheme = {"name": "prefers-color-scheme", "value": "dark" if is_dark else "light"}
         self.send_command("Emulation.setEmulatedMedia", features=[scheme])
 
+    def save_pdf(self, path: Path, paper_inches: tuple[float, float]) -> None:
+        """As the print dialog does by default, without backgrounds."""
+        reply = self.send_command("Page.printToPDF", paperWidth=paper_inches[0], paperHeight=paper_inches[1])
+        path.write_bytes(base64.b64decode(reply["data"]))
+
     def save_screenshot(self, path: Path, *, full_page: bool = True) -> bytes:
         """A PNG of the page."""
         data = base64.b64decode(self.send_command("Page.captureScreenshot", captureBeyondViewport=full_page)["data"])

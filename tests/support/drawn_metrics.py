@@ -1,5 +1,6 @@
 """Draws runs that have every metric of the table, of which one can be made worse."""
 
+import re
 from random import Random
 from statistics import fmean, median
 
@@ -47,3 +48,19 @@ def compare_trials(before, after, limit_percent=20, differences=()):
 
 def judge_trials(*arguments, **options):
     return judge_comparison(compare_trials(*arguments, **options))
+
+
+def read_range(text):
+    """The least and the most that a printed value can stand for, in ms, bytes or its own unit."""
+    number, decimals, unit = re.match(r"(\d+(?:\.(\d+))?)(?: ± [\d.]+)? ?(s\b|KiB)?", text).groups()
+    half_step = max(0.5 * 10 ** -len(decimals or ""), 0.0005 * float(number))
+    return [{"s": 1000, "KiB": 1024, None: 1}[unit] * (float(number) + sign * half_step) for sign in (-1, 1)]
+
+
+def assert_numbers_agree(cells):
+    """cells: a row of a comparison's table that has a percentage."""
+    baseline, candidate = map(read_range, cells[1:3])
+    change, *interval = map(int, re.findall(r"[-+]?\d+", " ".join(cells[3:5]).replace(",", "")))
+    assert 100 * candidate[0] - 0.501 * baseline[1] <= (100 + change) * baseline[1], cells
+    assert (100 + change) * baseline[0] <= 100 * candidate[1] + 0.501 * baseline[0], cells
+    assert not interval or interval[0] <= change <= interval[1], cells

@@ -244,6 +244,14 @@ def test_control_buttons_require_token(browser: Browser, tmp_path: Path) -> None
             )
             browser.open(control_url)
             assert token not in browser.evaluate("location.href"), "the token stays in the address"
+            head, *rows = browser.evaluate(
+                "[...switches.rows].map((row) => [...row.cells].map((cell) => cell.getBoundingClientRect().x))"
+            )
+            assert rows == [head, head]
+
+            # The address may also be pasted into the tab that is open.
+            browser.evaluate(f"sessionStorage.clear(); location.hash = 'token={token}'")
+            browser.wait_until("location.hash === ''")
             _click_and_wait_for_status(browser, "[data-what=state]", "state : done")
             for action, expected_state in (("on", "on"), ("off", "off")):
                 _click_and_wait_for_status(

@@ -5,6 +5,10 @@ import json
 import re
 import shutil
 import signal
+import subprocess
+import unicodedata
+from collections import Counter
+from itertools import product
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 from xml.etree import ElementTree
@@ -12,6 +16,7 @@ from xml.etree import ElementTree
 import pytest
 from brownout.output.report.convergence import format_time
 from cli_runner import run_brownout
+from drawn_metrics import assert_numbers_agree
 from page_samples import create_page_samples, simulate, stop_midway, write_campaign
 from served_pages import send_http_request, serve_runs
 from small_campaign import write_small_campaign
@@ -34,6 +39,20 @@ KEEP_SAVED_FILES = """window.saved = [];
     URL.createObjectURL = (blob) => { saved.push(blob); return '#'; };
     HTMLAnchorElement.prototype.click = function () { if (!this.download) HTMLElement.prototype.click.call(this); };
     Object.defineProperty(navigator, 'clipboard', { value: { writeText() {} } }); 0"""
+PAPERS = {"A4": (8.27, 11.69), "Letter": (8.5, 11)}
+SCREEN_STATE = """[getComputedStyle(document.body).color, document.body.offsetWidth,
+    [...document.querySelectorAll('details')].map((part) => part.open)]"""
+# This listener comes after those of the page.
+KEEP_PRINTED_STATE = """addEventListener('beforeprint', () => {
+    const canvas = document.querySelector('#diagram canvas');
+    const pixels = canvas?.getContext('2d').getImageData(0, 0, 40, canvas.height).data ?? [];
+    window.printed = {
+        cells: [...document.querySelectorAll('td, th')].filter((cell) => cell.getClientRects().length || cell.closest(
+            'details:not([open])')).map((cell) => cell.innerText || cell.textContent),
+        ink: getComputedStyle(document.body).color,
+        has_dark_labels: pixels.some((value, index) => index % 4 === 0 && value < 100 && pixels[index + 3] > 200),
+    };
+})"""
 SECONDS_AS_MOMENT = re.compile(r"\b(?:at|from|until|since) \d+\.\d+ s\b(?! earlier)")
 
 
@@ -87,9 +106,7 @@ def tick_and_compare(browser, server, *runs):
 
 
 def read_comparison(browser):
-    return browser.evaluate(
-        "[...document.querySelectorAll('#changes, #summary, table.figures')].map((part) => part.textContent)"
-    )
+    return browser.evaluate("[...document.querySelectorAll('#changes, table.figures')].map((part) => part.textContent)")
 
 
 def list_missing_targets(browser):
@@ -136,6 +153,55 @@ def test_page_has_no_dead_link_error_or_overflow(browser, samples, server, name)
         assert list_missing_targets(browser) == [], url
         press_every_control(browser)
         assert browser.errors == [], url
+
+
+def assert_page_prints_whole(browser, url, paper, pdf):
+    """Prints the page as it opens, in the dark theme."""
+    browser.open("about:blank")
+    browser.open(url)
+    browser.wait_until("!document.querySelector('#diagram:not([data-ready]), [data-address]:not([data-ready])')")
+    browser.evaluate("if (document.documentElement.dataset.theme !== 'dark') document.querySelector('#theme').click()")
+    browser.evaluate(KEEP_PRINTED_STATE)
+    on_screen = browser.evaluate(SCREEN_STATE)
+    browser.save_pdf(pdf, PAPERS[paper])
+    assert browser.evaluate(SCREEN_STATE) == on_screen, url
+
+    printed = browser.evaluate("printed")
+    text = subprocess.run(["pdftotext", "-raw", pdf, "-"], capture_output=True, text=True, check=True).stdout
+    text = squeeze(text)
+    cells = Counter(squeeze(cell) for cell in printed["cells"] if re.search(r"\d", cell))
+    assert cells and [cell for cell, count in cells.items() if text.count(cell) < count] == [], url
+    assert not any(squeeze(button) in text for button in ("Light mode", "Zoom out", "Save as")), url
+    assert sum(map(int, re.findall(r"\d+", printed["ink"]))) < 3 * 128, "too pale for white paper"
+    if browser.evaluate("Boolean(document.querySelector('#diagram'))"):
+        images = subprocess.run(["pdfimages", "-list", pdf], capture_output=True, text=True, check=True).stdout
+        assert printed["has_dark_labels"] and re.search(r" image +9\d\d ", images), url
+
+
+def squeeze(text):
+    """A line may break anywhere, and a font may join letters."""
+    return re.sub(r"\s", "", unicodedata.normalize("NFKC", text)).casefold()
+
+
+@pytest.mark.needs("pdftotext")
+@pytest.mark.repeats(keep=2)
+@pytest.mark.parametrize(
+    ("name", "paper"),
+    [("comparison", "A4"), ("failed", "Letter"), *product(("short", "long", "killed", "study", "server"), PAPERS)],
+)
+def test_printed_page_has_each_number_of_its_tables(browser, samples, server, name, paper, tmp_path):
+    for index, url in enumerate(list_pages(samples, server, name)):
+        assert_page_prints_whole(browser, url, paper, tmp_path / f"{name}-{index}.pdf")
+
+
+@pytest.mark.long
+@pytest.mark.needs("pdftotext")
+@pytest.mark.parametrize("archive", ["448302c/run-outage-1", "448302c/run-program-1", "9b73c6d/power-cuts/search"])
+def test_pages_of_other_subjects_print_whole(browser, archive, tmp_path):
+    shutil.unpack_archive(Path(__file__).parents[1] / "released" / "data" / f"{archive}.tar.gz", tmp_path / "stored")
+    (folder,) = (tmp_path / "stored").iterdir()
+    run_brownout("report", str(folder), code=0)
+    assert_page_prints_whole(browser, report_uri(folder), "A4", tmp_path / f"{folder.name}.pdf")
 
 
 def assert_page_has_stored_metrics(browser, run):
@@ -193,12 +259,44 @@ def test_comparison_names_its_sides_and_the_numbers_in_a_row_agree(browser, samp
     changed_rows = [row for row in rows if row[3].endswith("%")]
     assert len(changed_rows) > 20 and any(row[3] != "0 %" for row in changed_rows)
     for row in changed_rows:
-        without_errors = re.sub(r"± \d+", "", " ".join(row[1:5]))
-        baseline, candidate, change, *interval = map(float, re.findall(r"[-+]?\d+\.?\d*", without_errors))
-        assert change == pytest.approx(100 * (candidate / baseline - 1), abs=0.501), row
-        assert not interval or interval[0] <= change <= interval[1], row
-    line_count = browser.evaluate("document.querySelector('figure svg').querySelectorAll('text.name').length")
-    assert line_count >= len(changed_rows)
+        assert_numbers_agree(row)
+
+
+@pytest.mark.parametrize("width", [PHONE_PX, DESKTOP_PX])
+def test_first_screen_of_a_comparison_has_the_difference_and_the_legend(browser, samples, width):
+    show(browser, samples.comparison.as_uri(), width)
+    assert "timing.gossip_period_ms 200 (the default) against 900" in read_text(browser, "#changes")
+    assert browser.evaluate("document.querySelector('figcaption').getBoundingClientRect().bottom") < 900
+    ticks = browser.evaluate(
+        "[...document.querySelector('figure .wide').querySelectorAll('.grid')].map((line) => line.x1.baseVal.value)"
+    )
+    assert max(ticks) - min(ticks) > 0.6 * min(width, 1100)
+
+
+def test_three_ticked_runs_of_one_firmware_get_the_cause(browser, samples, server):
+    tick_and_compare(browser, server, samples.short, samples.slower, samples.long)
+    assert "3 runs have the same firmware" in read_text(browser, "#wrong") and "--by" not in read_text(
+        browser, "#wrong"
+    )
+    assert browser.evaluate("Boolean(document.querySelector('option[value=\"timing.gossip_period_ms\"]'))")
+
+
+def test_list_stays_a_table_shows_settings_and_keeps_the_focus(browser, samples, tmp_path):
+    run = Path(shutil.copytree(samples.slower, tmp_path / "runs" / "first"))
+    manifest = json.loads((run / "manifest.json").read_text())
+    long_names = {"campaign": "greenhouse_ventilation_night_" * 2, "firmware": "/" + "firmware_with_a_fix_" * 2}
+    (run / "manifest.json").write_text(json.dumps(manifest | long_names | {"seed": 2**31}))
+    with serve_runs(run.parent, state_dir=tmp_path) as urls:
+        for width in (1920, 1024):
+            show(browser, urls["runs"], width)
+            assert browser.evaluate("document.querySelectorAll('table.stacked').length") == 0
+            assert browser.evaluate(CUT_OFF_PARTS) == []
+        assert "timing.gossip_period_ms=900" in read_text(browser, "#runs .campaign")
+
+        browser.evaluate("document.querySelector('#runs a').focus()")
+        shutil.copytree(samples.long, run.parent / "second")
+        browser.wait_until("document.querySelectorAll('#runs tbody tr').length === 2")
+        assert browser.evaluate("document.activeElement.getAttribute('href')") == "/run/first/report"
 
 
 def test_compare_without_ticks_gives_a_hint_and_offers_only_settings(browser, server):
@@ -242,6 +340,7 @@ def test_slowest_fault_leads_to_its_events_by_one_clock(browser, samples):
 
     click(browser, ":target a[data-view]")
     browser.wait_until("document.querySelector('#diagram canvas').checkVisibility()")
+    browser.wait_until("document.activeElement.tagName === 'CANVAS'")
     from_s, until_s = (int(us) / 1e6 for us in browser.evaluate("diagram.dataset.view").split())
     agreed_s = row["released_s"] + row["recovery"]["ms"] / 1000
     assert row["began_s"] - 1 < from_s < row["began_s"] and agreed_s < until_s < agreed_s + 1

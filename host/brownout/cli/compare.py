@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,11 +11,10 @@ import click
 
 from ..errors import UsageError
 from ..util.outputs import open_output
-from ..util.plurals import format_count
 from .common import PATH, json_option
-from .printing import align_columns, echo_line, print_result
+from .printing import align_columns, print_result
 from .progress import LiveProgress
-from .screen import create_layout
+from .screen import LABEL_WIDTH, create_layout, print_lines
 
 if TYPE_CHECKING:
     from ..contracts import Progress
@@ -23,7 +22,8 @@ if TYPE_CHECKING:
     from .compare_gate import GateResult
 
 RUNS_FOLDER, PAGE_NAME = Path("runs"), "comparison.html"
-MAX_ROWS, MAX_MAIN_ROWS = 15, 5
+VERDICT_COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
+EXIT_COLOURS = {0: "green", 1: "bold red", 3: "bold yellow"}
 
 
 def _parse_percent(_context: click.Context, _parameter: click.Parameter, text: str | None) -> float | None:
@@ -42,16 +42,15 @@ SPARE_COLUMNS = ("samples", "95 % interval")  # the least needed first
     default="firmware",
     show_default=False,
     metavar="KEY",
-    help="What to group the runs by: `firmware`, `folder`, a setting that the study varies, or a key in every run's "
-    "manifest.json, such as timing.gossip_period_ms if the campaign sets it.",
+    help="What to group the runs by: `firmware`, `folder`, a setting that the study varies, or a key of the runs' "
+    "campaigns or of their manifest.json, such as timing.gossip_period_ms.",
 )
 @click.option(
     "--fail-above",
     metavar="PERCENT",
     callback=_parse_percent,
     help="Exit with 1 if a metric gets significantly worse, by more than this, such as 20%, or if more runs are "
-    "invalid than in the baseline. Exit with 3 if one looks worse than this but could not be tested, or if there is "
-    "too little data to tell.",
+    "invalid than in the baseline. Exit with 3 if there is too little data to tell.",
 )
 @click.option(
     "--metric",
@@ -60,7 +59,12 @@ SPARE_COLUMNS = ("samples", "95 % interval")  # the least needed first
     multiple=True,
     help="Compare only this metric, with its slow tail and its kinds of fault. May be repeated.",
 )
-@click.option("--all", "shows_all", is_flag=True, help="Print every metric, and not only fifteen.")
+@click.option(
+    "--all",
+    "shows_all",
+    is_flag=True,
+    help="Also print a table of all metrics, except for those that repeat the samples of another.",
+)
 @click.option(
     "--out",
     "page",
@@ -113,16 +117,15 @@ def compare(
     if fail_above is not None:
         gate = judge_comparison(document)
         document |= {"caveats": gate.caveats, "result": gate.line}
-    last_lines = [*gate.caveats, gate.line] if gate else []
+    page_text = str(page)
     if page is not None:
         with open_output(page) as draft:
             write_comparison(document, draft)
-        last_lines.insert(0, f"page      {page}")
     elif not as_json:
-        last_lines.insert(0, f"page      {_write_default_page(document, groups.last_folder / PAGE_NAME)}")
-    rows = document["metrics"] if shows_all else select_shown_rows(document["metrics"], groups)
+        page_text = _write_default_page(document, groups.last_folder / PAGE_NAME)
+    rows = select_table_rows(document, groups, shows_all or bool(metrics))
     json_document = _comparison_to_json(document, gate)
-    print_result(as_json, json_document, lambda: _print_comparison(document, rows, last_lines))
+    print_result(as_json, json_document, lambda: _print_comparison(document, rows, page_text, gate))
     return gate.exit_code if gate else 0
 
 
@@ -137,39 +140,26 @@ def _write_default_page(document: Mapping[str, Any], path: Path) -> str:
         return f"none, since {path} cannot be written; --out names another file"
 
 
-def select_shown_rows(rows: Sequence[Mapping[str, Any]], groups: Groups) -> list[Mapping[str, Any]]:
-    """What is worse than the limit or in doubt, then the main metrics, then other changes. They keep their order."""
-    from ..measuring.comparing.limits import blocks_pass, is_beyond_limit, is_unchanged
-    from ..measuring.comparing.run_summary import list_main_metrics
+def select_table_rows(document: Mapping[str, Any], groups: Groups, shows_all: bool) -> list[Mapping[str, Any]]:
+    """None, unless the user asks for all, or a server stands beside a log: then the metrics that both have."""
     from ..measuring.comparing.servers_beside_log import SERVER_NOTE
-    from ..output.report.comparison_text import is_worth_telling
+    from ..output.report.comparison_text import list_distinct_rows
 
-    if all(map(is_unchanged, rows)):
-        return []
-    main_names = groups.main_metrics or [*groups.own_metrics, *list_main_metrics(row["metric"] for row in rows)]
-    main_rows = [row for name in main_names for row in rows if row["metric"] == name]
-    if SERVER_NOTE in groups.notes:
-        return main_rows[:MAX_ROWS]
-    if len(rows) <= MAX_ROWS:
-        return list(rows)
-    preferred = [
-        *filter(blocks_pass, rows),
-        *filter(is_beyond_limit, rows),
-        *main_rows[:MAX_MAIN_ROWS],
-        *filter(is_worth_telling, rows),
-    ]
-    shown_ids = list(dict.fromkeys(map(id, preferred)))[:MAX_ROWS]
-    return [row for row in rows if id(row) in shown_ids]
+    if shows_all:
+        return list_distinct_rows(document)
+    names = groups.main_metrics if SERVER_NOTE in groups.notes else ()
+    return [row for name in names for row in document["metrics"] if row["metric"] == name]
 
 
 def _read_groups(
     paths: Sequence[Path], key: str | None, asked_names: Sequence[str], shows_all: bool, progress: Progress
 ) -> Groups:
     """Long runs are analysed again only if the user asks for metrics that their verdicts lack."""
+    from ..history.study_folder import is_study_folder
     from ..measuring.comparing.groups import read_groups
 
     groups = read_groups(paths, key, progress, is_thorough=shows_all)
-    if shows_all or groups.differences is None:  # studies are always read in full
+    if shows_all or is_study_folder(paths[0]):  # studies are always read in full
         return groups
     asked = set(asked_names)
     names_by_trial = [{name for _cell, name in trial.figures} for trials in groups.trials.values() for trial in trials]
@@ -196,33 +186,27 @@ def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
     return align_columns(rows)
 
 
-def _describe_hidden_rows(all_rows: Sequence[Any], shown_rows: Sequence[Any]) -> str:
-    from ..measuring.comparing.limits import blocks_pass
-
-    if len(shown_rows) == len(all_rows):
-        return ""
-    hidden_text = format_count(len(all_rows) - len(shown_rows), "more row")
-    grave_count = sum(map(blocks_pass, all_rows)) - sum(map(blocks_pass, shown_rows))
-    grave_text = f", {grave_count} of them worse than the limit or in doubt" if grave_count else ""
-    return f"{hidden_text} on the page{grave_text}; --all prints them"
-
-
-def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], last_lines: Iterable[str]) -> None:
-    from ..measuring.comparing.compare import format_verdict_summary
+def _print_comparison(document: Mapping[str, Any], rows: Sequence[Any], page: str, gate: GateResult | None) -> None:
     from ..output.report import comparison_text
     from ..output.report.convergence import explain_marks
 
-    echo_line(f"grouped by {document['by']}; --by chooses another key", err=True)
-    for name, reason in document["passed_over"].items():
-        echo_line(f"skipped {name}: {reason}", err=True)
-    lines = [f"{role:11} {name}" for role, name in comparison_text.list_sides(document)]
-    changes = [f"{sort:11} {change}" for sort, change in comparison_text.list_changes(document)]
-    lines += changes or [comparison_text.describe_no_change(document)]
-    lines += [format_verdict_summary(document), *comparison_text.list_method_lines(document), *document["notes"]]
+    layout, answer = create_layout(), comparison_text.list_answer_lines(document)
+    label_width = max(LABEL_WIDTH - 1, *(len(line.label) for line in answer))
+    lines = []
+    for label, text, style in answer:
+        lines += layout.wrap(f"{label:{label_width}} ", text, VERDICT_COLOURS.get(style, ""))
+
+    table = comparison_text.tabulate(document, rows, has_keys=True)
     if rows:
-        table = comparison_text.tabulate(document, rows)
-        lines += ["", *_fit_table([table.header, *table.rows], create_layout().width)]
-        lines += filter(None, [explain_marks(" ".join(row) for row in table.rows)])
-        lines += filter(None, [_describe_hidden_rows(document["metrics"], rows)])
-    for line in (*lines, *last_lines):
-        echo_line(line)
+        lines += [(text, "") for text in ("", *_fit_table([table.header, *table.rows], layout.width))]
+    marks = explain_marks([*(line.text for line in answer), *map(" ".join, table.rows)])
+    remarks = [marks, *comparison_text.list_method_lines(document), *document["notes"], *(gate.caveats if gate else ())]
+    remarks += [f"skipped {name}: {reason}" for name, reason in document["passed_over"].items()]
+    remarks.append(
+        f"grouped by {document['by']}; --by chooses another key" + ", and --all prints each metric" * (not rows)
+    )
+    lines.append(("", ""))
+    for remark in filter(None, remarks):
+        lines += layout.wrap("", remark, "dim")
+    lines.append((f"page      {page}", ""))
+    print_lines(lines + (layout.wrap("", gate.line, EXIT_COLOURS[gate.exit_code]) if gate else []))

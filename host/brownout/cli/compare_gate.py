@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ..measuring.comparing import limits
+from ..measuring.comparing.findings import pick_family_rows
 from ..measuring.comparing.run_setups import select_unlike
-from ..output.report.comparison_text import name_row
+from ..output.report.comparison_text import name_row, name_some
 from ..util.plurals import join_names
 
-MAX_NAMED_ROWS = 4
 DOUBT_PHRASES = {
-    limits.LOOKS_WORSE: "these look worse than the limit, but too little was measured to be sure",
+    limits.LOOKS_WORSE: "too little was measured to tell whether these are within the limit",
     limits.MORE_CASES: "the candidate has many cases of these, and the baseline too few to compare",
     limits.UNFINISHED: "these often did not finish in the candidate, so they may have risen by more than is shown",
     limits.NOT_MEASURED: "the candidate did not measure these",
@@ -66,10 +66,7 @@ def _explain_doubts(document: Mapping[str, Any]) -> str | None:
     if not doubt:
         return None
     doubted_rows = [row for row in document["metrics"] if row["doubt"] == doubt]
-    reason = f"{DOUBT_PHRASES[doubt]}: {_name_some(document, doubted_rows)}"
-    if doubt in (limits.LOOKS_WORSE, limits.MAY_HAVE_DOUBLED):
-        return f"{reason}; more runs, with the same seeds on both sides, would tell"
-    return reason
+    return f"{DOUBT_PHRASES[doubt]}: {_name_some(document, doubted_rows)}"
 
 
 def _explain_verdicts(document: Mapping[str, Any]) -> str | None:
@@ -98,8 +95,8 @@ def _explain_lack_of_samples(document: Mapping[str, Any]) -> str | None:
 
 
 def _name_some(document: Mapping[str, Any], rows: Sequence[Mapping[str, Any]]) -> str:
-    names = ", ".join(name_row(document, row) for row in rows[:MAX_NAMED_ROWS])
-    return names + (f" and {len(rows) - MAX_NAMED_ROWS} more" if len(rows) > MAX_NAMED_ROWS else "")
+    """Names one metric for each family."""
+    return name_some([name_row(document, row) for row in pick_family_rows(rows)])
 
 
 def _list_caveats(document: Mapping[str, Any], exit_code: int) -> list[str]:
@@ -107,12 +104,6 @@ def _list_caveats(document: Mapping[str, Any], exit_code: int) -> list[str]:
     for row in document["metrics"]:
         if not row["better"]:
             rows_by_caveat["not judged, since the check does not say which way is `better`"].append(row)
-        elif row["result"] == limits.WORSE and _is_marked(row):
-            rows_by_caveat["these regressions rest on values that are uncertain or only bounds"].append(row)
-        elif row["within_error"] and limits.is_beyond_limit(row):
-            rows_by_caveat["these got worse, but by less than the errors of their measurements"].append(row)
-        elif not exit_code and row["result"] == limits.CANNOT_BE_TOLD:
-            rows_by_caveat[f"it cannot be told whether these are within {document['limit_percent']:g} %"].append(row)
         elif not exit_code and _is_marked(row) and not limits.is_unchanged(row):
             rows_by_caveat["a regression could hide in these, which are uncertain or only bounds"].append(row)
     return [f"{caveat}: {_name_some(document, rows)}" for caveat, rows in rows_by_caveat.items()]

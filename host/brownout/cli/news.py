@@ -10,7 +10,7 @@ from typing import Any
 from ..config.campaign.file import Campaign
 from ..output.live.state import describe_waiting_checks
 from ..output.report.convergence import describe_headline_figures
-from ..output.report.cost_text import list_decay_remarks
+from ..output.report.cost_text import describe_withdrawal, list_decay_remarks
 from . import series
 
 LABEL_WIDTH = 30
@@ -33,6 +33,7 @@ class NewsPrinter:
         self._last_notified_s: dict[tuple[str, int], float] = {}  # run -> the time of its last mishap that notified
         self._outlooks: dict[tuple[str, int], str] = {}  # run -> what stands in for "valid so far"
         self._told_waiting_checks: dict[tuple[str, int], list[str]] = {}  # run -> the checks that wait for its end
+        self._alarms: dict[tuple[str, int], set[str]] = {}  # run -> the costs that it has said to grow
 
     def show(self, print_line: Callable[[str], None], campaign: Campaign, seed: int, news: Mapping[str, Any]) -> None:
         run = campaign.name, seed
@@ -49,7 +50,11 @@ class NewsPrinter:
             parts = f"{label:{LABEL_WIDTH}}", describe_headline_figures(news), self._describe_status(news, run)
             text = "   ".join(filter(None, parts))
         elif news["type"] == "decay":
-            text = " ".join(["observed:", *list_decay_remarks(news["decays"])])
+            alarms, withdrawn = self._alarms.setdefault(run, set()), news.get("withdrawn", ())
+            alarms.difference_update(withdrawn)
+            alarms.update(decay["figure"] for decay in news["decays"])
+            remarks = list_decay_remarks(news["decays"]) + ([describe_withdrawal(withdrawn)] if withdrawn else [])
+            text = " ".join(["observed:", *remarks])
         elif news["type"] == "resume":
             text = news["text"]
             self._notify(news, run, "unknown", text)
@@ -58,6 +63,14 @@ class NewsPrinter:
             self._follow_mishap(news, run)
         minutes, seconds = divmod(max(0, int(news["at_s"])), 60)
         print_line(f"{news.get('time_of_day') or f'{minutes // 60:02}:{minutes % 60:02}:{seconds:02}'}  {text}")
+
+    def withdraw_alarms(
+        self, print_line: Callable[[str], None], campaign: Campaign, seed: int, verdict: Mapping[str, Any]
+    ) -> None:
+        """For a run that is over: those about degradations that its verdict does not have."""
+        alarms, costs = self._alarms.pop((campaign.name, seed), set()), verdict.get("metrics", {}).get("costs") or {}
+        if costs.get("decays") is not None and (withdrawn := alarms - {decay["figure"] for decay in costs["decays"]}):
+            print_line(f"observed: {describe_withdrawal(withdrawn)}")
 
     def _describe_status(self, news: Mapping[str, Any], run: tuple[str, int]) -> str:
         """What a fault's line ends with. The checks that wait for the end are named once, and again if they change."""

@@ -217,6 +217,7 @@ class RunCommand:
                 resume=options.resume,
                 afresh=options.afresh,
             )
+            self._news.withdraw_alarms(progress.print_above, campaign, seed, result.document)
         self._expectations.add_run(name, campaign.expects, result.document)
         return result
 

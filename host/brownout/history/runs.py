@@ -24,6 +24,7 @@ from .integrity import read_json_object
 DEFAULT_RUNS_FOLDER = Path("runs")
 LATEST = "latest"
 START_TIME_PATTERN = re.compile(r"\d{8}T\d{6}(?=Z-)")
+SET_KEY = "set"  # in a manifest: what `--set` has changed
 BUNDLED_FIRMWARE = "shipped"  # the firmware name if the run specified none
 
 
@@ -88,6 +89,7 @@ def summarize_run(folder: Path, manifest: Mapping[str, Any], verdict: Mapping[st
     return {
         "name": folder.name,
         "campaign": manifest.get("campaign"),
+        "set": [f"{entry['name']}={entry['value']}" for entry in manifest.get(SET_KEY, ())],
         "seed": manifest.get("seed"),
         "firmware": firmware_name(manifest),
         "rung": manifest.get("rung"),

@@ -5,7 +5,7 @@ Format 1 has no number. It has eleven metrics under a former name, either alone 
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,6 +17,7 @@ from .study_folder import MARK_COLUMNS, RUNS_PARQUET, SUMMARY
 from .upgrade import FIRST_FORMAT, apply_steps
 
 QUIET_HEALS_KEY = "has_quiet_heals"  # in the summary
+SETUP_KEY = "setup"  # in a cell: how its runs were set up, with the keys of a manifest. Earlier releases lack it.
 FORMER_METRIC_NAMES = {  # the former name -> today's
     "rumour_to_all_ms": "spread_ms",
     "rumour_to_all_mean_ms": "spread_mean_ms",
@@ -36,12 +37,14 @@ class StoredStudy(NamedTuple):
     """The results of a study, as read from its folder.
 
     rows: one for each run. own_metrics: those of a user's check -> `unit` and `better`.
+    cells: as in its summary.
     """
 
     rows: list[dict[str, Any]]
     own_metrics: dict[str, Any]
     main_metrics: list[str]
     has_quiet_heals: bool = False
+    cells: Sequence[Mapping[str, Any]] = ()
 
 
 def read_study(folder: Path | str) -> list[dict[str, Any]]:
@@ -54,7 +57,7 @@ def open_study(folder: Path) -> StoredStudy:
     summary = read_json_object(folder, SUMMARY) if (folder / SUMMARY).exists() else {}
     _require_known_format(folder, summary)
     study = StoredStudy(_read_rows(folder), summary.get("own_metrics", {}), summary.get("main_metrics", []))
-    study = study._replace(has_quiet_heals=summary.get(QUIET_HEALS_KEY, False))
+    study = study._replace(has_quiet_heals=summary.get(QUIET_HEALS_KEY, False), cells=summary.get("cells", ()))
     return apply_steps(study, int(summary.get("format", FIRST_FORMAT)), STUDY_STEPS)
 
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.record_size import is_long_plan
+from ..config.campaign.recorded_tables import record_campaign
 from ..config.rig.file import Rig
 from ..contracts import Progress, quiet
 from ..errors import CannotResumeError, RigError, UsageError, describe_disk_error
@@ -27,6 +28,7 @@ from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
 from ..history.documents import read_manifest
 from ..history.folder import RunFolder
+from ..history.stand_ins import StandIns
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
 from . import resuming
@@ -249,7 +251,8 @@ def _names_file_in(error: OSError, folder: Path) -> bool:
 
 def _describe_request(planned: PlannedRun, folder: Path) -> dict[str, Any]:
     """The manifest's entries that say what was asked for, and how to ask for it again."""
-    request, manifest = planned.request, dict(planned.manifest)
+    request = planned.request
+    manifest = {**planned.manifest, **record_campaign(StandIns.read(folder).mask(request.campaign))}
     if request.drawn or request.weather is None:
         manifest |= rerun_command.rerun_manifest_keys(
             request.campaign,

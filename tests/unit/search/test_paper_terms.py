@@ -61,13 +61,12 @@ def test_one_call_gives_means_distributions_and_bands(campaign, tmp_path):
     assert (header[:5], row[4], row[7]) == (["N", "a", "<square>", "mean", "formula"], "77", "77")
 
 
-def test_comparison_shows_the_main_metrics(campaign, tmp_path):
+def test_comparison_names_own_metrics_and_has_a_table_on_request(campaign, tmp_path):
     for name, seeds in (("a", range(1, 7)), ("b", range(7, 13))):  # identical studies would get no table
         run_study(campaign, seeds=seeds, out=tmp_path / name, jobs=1)
     short, whole = (run_in_process("compare", "a", "b", *more, folder=tmp_path).stdout for more in ((), ("--all",)))
-    rows = [line.split()[0] for line in short.splitlines() if " runs " in line and " % " in line]
-    assert {"square,", "decay"} <= set(rows) and len(rows) <= 15
-    assert "more rows on the page" in short and len(whole.splitlines()) > len(short.splitlines())
+    assert "square" in short and "decay" in short and " 6 runs " not in short
+    assert {"square,", "decay"} <= {line.split()[0] for line in whole.splitlines() if " 6 runs " in line}
 
 
 @pytest.mark.parametrize(

@@ -209,6 +209,7 @@ class Campaign:
     leading: Leading | None = None
     is_driven: bool = field(default=False, compare=False, repr=False)  # Python code gives its steps as it runs
     outage_log: OutageLog = field(default_factory=OutageLog, compare=False, repr=False)  # `faults` has its faults too
+    settings: Mapping[str, Any] = field(default_factory=dict, compare=False, repr=False)  # what `--set` has changed
 
     @property
     def subject(self) -> Subject:

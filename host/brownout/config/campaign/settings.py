@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Mapping
 from copy import deepcopy
+from dataclasses import replace
 from typing import Any
 
 from ...errors import UsageError
@@ -137,7 +138,7 @@ def apply_settings(document: TomlTable, settings: Mapping[str, Any]) -> Campaign
     if settings and isinstance(values.get("fault"), list):
         values["fault"] = [fault for fault in values["fault"] if not _is_set_to_zero(fault, owners)]
     try:
-        return parse_campaign(TomlTable(values, document.source))
+        return replace(parse_campaign(TomlTable(values, document.source)), settings=dict(settings))
     except UsageError as error:
         if not settings:
             raise

@@ -39,6 +39,7 @@ class CostMeter:
         self._weighing_ns = max(MIN_WEIGHING_NS, self._duration_ns * len(boards) // MAX_WEIGHINGS)
         self.lines_by_board: dict[str, list[str]] = {board.name: [] for board in boards}
         self._latest_sizes: dict[str, tuple[int, dict[str, int]]] = {}  # board -> its boot, and its parts
+        self._first_sizes: dict[str, dict[str, int]] = {}  # by board, for `weigh_node`
         self._growths: dict[str, Counter[str]] = {}
 
     def start(self) -> None:
@@ -78,7 +79,7 @@ class CostMeter:
 
     def _weigh(self, board: SimBoard, node: Node) -> int:
         """Also adds up by how much each part has grown within this boot."""
-        sizes = weigh_node(node)
+        sizes = weigh_node(node, self._first_sizes.setdefault(board.name, {}))
         earlier_boot, earlier_sizes = self._latest_sizes.get(board.name, (None, {}))
         if earlier_boot == node.boot:
             growth = self._growths.setdefault(board.name, Counter())

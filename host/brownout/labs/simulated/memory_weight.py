@@ -11,8 +11,9 @@ import sys
 from array import array
 from collections import deque
 from collections.abc import Iterable, Iterator
+from io import BytesIO, StringIO
 from types import FunctionType, GeneratorType, MethodType
-from typing import Any
+from typing import Any, NamedTuple
 
 from brownout_node.replica import Replica
 from brownout_node.storage.journal import Journal
@@ -25,22 +26,33 @@ MUTABLE_TYPES = (list, dict, set, bytearray, deque)
 SEQUENCE_TYPES = (list, tuple, set, frozenset, deque)
 
 
-def weigh_node(node: Any) -> dict[str, int]:
+class _LikelyConstant(NamedTuple):
+    """A value of a class or a module that is no list or table. It may be a part of the code, but may also grow."""
+
+    value: Any
+
+
+def weigh_node(node: Any, first_sizes: dict[str, int]) -> dict[str, int]:
     """The bytes of all that the node and its protocols hold, also in their classes and modules.
 
     They are given for each attribute or variable that holds them, such as `Tally.seen`.
+    first_sizes: gets the size of each likely constant when it is first seen. Only what it has grown since counts.
     """
-    seen_ids, seen_types = {id(node.config)}, set()
+    seen_ids, seen_types, constant_names = {id(node.config)}, set(), set()
     holders: deque[tuple[str, Any]] = deque([(type(node).__name__, node)])
     sizes: dict[str, int] = {}
     while holders:
         name, held = holders.popleft()
+        if isinstance(held, _LikelyConstant):
+            held = None if name in constant_names else held.value
+            constant_names.add(name)
         pending, total_bytes = [held], 0
         while pending:
             value = pending.pop()
             value_type = type(value)
             if value_type is int:
-                total_bytes += 0 if -MAX_SMALL_INTEGER <= value < MAX_SMALL_INTEGER else 2 * BLOCK_BYTES
+                if not -MAX_SMALL_INTEGER <= value < MAX_SMALL_INTEGER:
+                    total_bytes += BLOCK_BYTES * (2 + value.bit_length() // (8 * BLOCK_BYTES))
             elif value is not None and value_type is not bool and id(value) not in seen_ids:
                 seen_ids.add(id(value))
                 content_bytes, parts = _open_object(value)
@@ -53,7 +65,7 @@ def weigh_node(node: Any) -> dict[str, int]:
                 else:
                     pending += parts.values() if isinstance(parts, dict) else parts
         sizes[name] = sizes.get(name, 0) + total_bytes
-    return sizes
+    return sizes | {name: max(0, sizes[name] - first_sizes.setdefault(name, sizes[name])) for name in constant_names}
 
 
 def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
@@ -66,6 +78,8 @@ def _open_object(value: Any) -> tuple[int, Iterable[Any]]:
         return 2 * WORD_BYTES * len(value), (*value, *value.values())
     if isinstance(value, array):
         return value.itemsize * len(value), ()
+    if isinstance(value, StringIO | BytesIO) and not value.closed:
+        return len(value.getvalue()), ()
     if isinstance(value, type):
         return 0, dict(_iter_shared_data(value))
     if isinstance(value, MethodType):
@@ -106,7 +120,7 @@ def _iter_closed_values(function: FunctionType) -> Iterator[Any]:
 
 
 def _iter_shared_data(firmware_class: type) -> Iterator[tuple[str, Any]]:
-    """The lists and tables that a class keeps in itself, in its methods' defaults, or in its module."""
+    """The values that a class keeps in itself, in its methods' defaults, or in its module."""
     if not _is_firmware(firmware_class) or firmware_class.__module__ in SHARED_MODULES:
         return
     methods = [member for member in vars(firmware_class).values() if isinstance(member, FunctionType)]
@@ -116,11 +130,14 @@ def _iter_shared_data(firmware_class: type) -> Iterator[tuple[str, Any]]:
     variables = methods[0].__globals__ if methods else vars(module) if module else {}
     if variables.get("__name__") != firmware_class.__module__:  # the simulator has replaced that method
         variables = {}
-    module_name = firmware_class.__module__.rpartition(".")[2]
+    module_path = firmware_class.__module__
+    module_name = module_path.rpartition(".")[2]
     for owner, table in ((firmware_class.__name__, vars(firmware_class)), (module_name, variables)):
         for name, value in table.items():
-            if isinstance(value, MUTABLE_TYPES) and not name.startswith("__"):
-                yield f"{owner}.{name}", value
+            # A method's defaults are named below, and an imported class or function belongs to its own module.
+            is_code = isinstance(value, type | FunctionType)
+            if not name.startswith("__") and not (is_code and (value in methods or value.__module__ != module_path)):
+                yield f"{owner}.{name}", value if isinstance(value, MUTABLE_TYPES) else _LikelyConstant(value)
     for method in methods:
         for index, default in enumerate(method.__defaults__ or (), 1):
             if isinstance(default, MUTABLE_TYPES):

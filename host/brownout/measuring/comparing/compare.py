@@ -8,15 +8,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from ...checkers.analysis.stats.change import estimate_change
-from ...checkers.analysis.stats.confidence import CONFIDENCE, MIN_VALUES, round_significant
+from ...checkers.analysis.stats.confidence import MIN_VALUES, round_significant
 from ...checkers.analysis.stats.distribution import Figure
 from ..metrics.metric_table import FAULT, RUN, STRETCH, Metric, find_metric, name_statistic
+from .families import name_duplicates, share_false_alarms
 from .groups import Groups, Trial
-from .limits import DEFAULT_LIMIT_PERCENT, hold_against_limit, rank_row
-from .run_setups import select_unlike
+from .limits import DEFAULT_LIMIT_PERCENT, hold_against_limit, is_cut_short, is_significant, is_within_error, rank_row
 from .run_summary import summarise_runs
 
 MIN_PAIRED_SHARE = 2 / 3  # of the values of either side; with fewer pairs, all values are compared without pairing
@@ -39,6 +40,7 @@ def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT)
         "by": groups.key,
         "limit_percent": limit_percent,
         "groups": {name: counts.total() for name, counts in verdicts.items()},
+        "sizes": {name: len(trials) for name, trials in groups.trials.items()},
         "verdicts": {name: dict(sorted(counts.items())) for name, counts in verdicts.items()},
         "too_few": too_few if smallest_size < MIN_VALUES else None,
         "passed_over": groups.skipped,
@@ -47,24 +49,26 @@ def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT)
         "faults": fault_counts if are_nights else None,
         "nights": {"faults": fault_counts, "length_s": length_s} if are_nights else None,
         "are_heals_alike": groups.are_heals_alike,
-        "differences": list(groups.differences or ()),
+        "differences": list(groups.differences),
     }
 
 
 def _judge_rows(rows: Sequence[dict[str, Any]], groups: Groups, limit_percent: float) -> None:
     """Adds to each row whether it has changed by more than chance, and how it stands against the limit."""
-    # Many metrics must not make a false alarm likelier. One that cannot raise any does not count.
-    test_count = sum(row["chance"] is not None and row["low"] != row["high"] for row in rows)
-    are_measured_alike = groups.differences is not None and not select_unlike(groups.differences)
-    for row in rows:
-        is_significant = False
-        if row["chance"] is not None:
-            row["chance"] = round_significant(min(1.0, row["chance"] * max(1, test_count)))
-            is_significant = row["chance"] <= 1 - CONFIDENCE
-        # Runs that were measured alike share the fixed part of each error, and their interval covers the rest.
-        row["within_error"] = is_significant and not are_measured_alike and _is_within_error(row)
-        row["moved"] = is_significant and not row["within_error"]
-        row |= hold_against_limit(row, _describe_metric(groups, row["metric"]), groups, limit_percent)
+    for row, same_as in zip(rows, name_duplicates(rows), strict=True):
+        row["same_as"] = same_as
+    for row, share in zip(rows, share_false_alarms(rows), strict=True):
+        row["share"], row["within_error"], row["moved"] = round_significant(share), False, False
+
+        # The test of runs is one-sided. Samples within a run depend on each other, so theirs keeps the margin.
+        row["p_value"] = row["chance"] and round_significant(row["chance"] / (2 if row["over"] == RUN else 1))
+        if row["p_value"] is not None:
+            row["chance"] = round_significant(min(1.0, row["p_value"] / share))
+        if is_significant(row):
+            row["within_error"] = is_within_error(row)
+            row["moved"] = not (row["within_error"] or is_cut_short(row, "before" if row["shift"] > 0 else "after"))
+        metric = _describe_metric(groups, row["metric"])
+        row |= hold_against_limit(row, metric, limit_percent, groups.are_nights_on_boards)
 
 
 def _count_verdicts(trials: Sequence[Trial]) -> Counter[str]:
@@ -79,13 +83,9 @@ def _describe_metric(groups: Groups, name: str) -> Metric:
     """That of the table, unless a user's check has reported it, or its slow tail."""
     for own_name, details in groups.own_metrics.items():
         if name == own_name or (name == name_statistic(own_name) and name not in groups.own_metrics):
-            whole_name = "" if name == own_name else own_name
-            return Metric(name, details.get("unit", ""), RUN, "", details.get("better"), part_of=whole_name)
-    return find_metric(name) or Metric(name, "", RUN, "")
-
-
-def _is_within_error(row: Mapping[str, Any]) -> bool:
-    return bool(sum(row[side].get("error_ms") or 0.0 for side in ("before", "after")) >= abs(row["shift"]))
+            metric = Metric(own_name, details.get("unit", ""), RUN, "", details.get("better"), own_family=own_name)
+            return metric if name == own_name else replace(metric, words=f"slow tail of {own_name}", part_of=own_name)
+    return find_metric(name) or Metric(name, "", RUN, "", own_family=name)
 
 
 def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list[dict[str, Any]]:
@@ -105,6 +105,7 @@ def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list
         if before or after:
             unit = "" if metric.figure else metric.unit  # our own metrics have it in their names
             description = {"metric": name, "cell": cell, "group": group, "better": metric.better, "unit": unit}
+            description |= {"family": metric.family, "words": metric.words}
             rows.append({**description, "over": over, **_measure_change(before, after, over != RUN)})
     return rows
 
@@ -177,19 +178,3 @@ def _summarise_side(figures: Sequence[Figure], values: Sequence[float]) -> dict[
         "typical": _round_typical(estimate_change(values, values[:1], is_paired=False, is_in_order=False).before),
         "unfinished": sum(figure.is_lower_bound for figure in figures),
     }
-
-
-def format_verdict_summary(document: Mapping[str, Any]) -> str:
-    """Summarises the verdicts in one line: `new: 7 of 10 not valid; shipped: all 10 valid`."""
-    parts = []
-    for name, counts in document["verdicts"].items():
-        judged_count, valid_count = sum(counts.values()) - counts.get("none", 0), counts.get("valid", 0)
-        tally = (
-            f"all {judged_count} valid"
-            if valid_count == judged_count
-            else f"{judged_count - valid_count} of {judged_count} not valid"
-        )
-        if judged_count == 1:
-            tally = next(verdict for verdict in counts if verdict != "none")
-        parts.append(f"{name}: {tally if judged_count else 'not judged'}")
-    return "; ".join(parts)

@@ -20,13 +20,29 @@ from ...history.stored_study import StoredStudy, open_study
 from ...history.study_folder import FAILED, FIRMWARE, is_study_folder
 from ...util.toml_reader import spelling_hint
 from ..metrics.metric_table import metric_label, name_statistic, split_kind_metric
-from .run_setups import Difference, Setup, have_like_heals, list_differences
+from .run_setups import (
+    Difference,
+    Setup,
+    have_like_heals,
+    list_differences,
+    list_grouping_keys,
+    list_study_setups,
+    read_settings,
+)
 from .samples import Samples
 from .servers_beside_log import SERVER_NOTE, set_servers_beside_log
 from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, read_run_metrics
 
 FOLDER = "folder"  # groups runs by the argument that named them
 MAX_GROUPS = 8
+
+
+class GroupingError(UsageError):
+    """The runs cannot be divided into a baseline and candidates. cause: without what to do on a command line."""
+
+    def __init__(self, cause: str, advice: str) -> None:
+        super().__init__(f"{cause}; {advice}")
+        self.cause = cause
 
 
 class Trial(NamedTuple):
@@ -60,7 +76,7 @@ class Groups(NamedTuple):
 
     main_metrics: those that the studies show first, or that a server and a log have in common.
     notes: what was done about runs that an earlier release has measured.
-    differences: between runs that are named by their folders; None if their plans are not known.
+    differences: between the set-ups of the baseline and of the others.
     are_heals_alike: all have quiet heals, or none has.
     are_nights_on_boards: they are too few to be compared as runs, and were not simulated.
     last_folder: the last study or run that was read.
@@ -72,7 +88,7 @@ class Groups(NamedTuple):
     own_metrics: Mapping[str, Mapping[str, Any]] = {}
     main_metrics: Sequence[str] = ()
     notes: Sequence[str] = ()
-    differences: Sequence[Difference] | None = None
+    differences: Sequence[Difference] = ()
     are_heals_alike: bool = True
     are_nights_on_boards: bool = False
     last_folder: Path = Path()
@@ -112,28 +128,40 @@ def select_metrics(groups: Groups, names: Sequence[str]) -> Groups:
     return groups._replace(trials={name: list(map(select, trials)) for name, trials in groups.trials.items()})
 
 
-def _require_group_count(key: str, group_of_each_run: Sequence[str]) -> None:
-    names = list(dict.fromkeys(group_of_each_run))
-    if not 2 <= len(names) <= MAX_GROUPS:
-        names_text = ", ".join(names[:MAX_GROUPS]) + (", ..." if len(names) > MAX_GROUPS else "")
-        raise UsageError(
-            f"--by {key}: makes {len(names)} groups of these {len(group_of_each_run)} runs ({names_text});"
-            f" it must make two to {MAX_GROUPS}"
-        )
+def _require_group_count(key: str, group_of_each_run: Sequence[str], other_keys: Sequence[str]) -> None:
+    """other_keys: those in which the runs differ."""
+    group_count, run_count = len(set(group_of_each_run)), len(group_of_each_run)
+    choice = f", or choose with --by among {', '.join(other_keys[:MAX_GROUPS])}" if other_keys else ""
+    if run_count == 1:
+        raise GroupingError("there is only one finished run", "name a baseline and a candidate")
+    if group_count == 1:
+        cause = f"these {run_count} runs have the same {key}, so that does not tell a baseline from a candidate"
+        raise GroupingError(cause, f"name two of them{choice}")
+    if group_count > MAX_GROUPS:
+        cause = f"these {run_count} runs have {group_count} values of {key}, and at most {MAX_GROUPS} can be compared"
+        raise GroupingError(cause, f"name fewer{choice}")
 
 
 def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress) -> Groups:
     """Cells are matched by the keys that vary within a study. One that any group lacks is skipped."""
     studies = {str(folder): open_study(folder) for folder in folders}
+    for folder, study in studies.items():
+        _require_results(folder, study)
     own_metrics = {name: entry for study in studies.values() for name, entry in study.own_metrics.items()}
     main_metrics = list(dict.fromkeys(name for study in studies.values() for name in study.main_metrics))
     tables = {folder: _list_comparable_rows(study, own_metrics) for folder, study in studies.items()}
     varied_keys = list(dict.fromkeys(name for rows in tables.values() for name in _list_varied_keys(rows)))
     key = key or (varied_keys[0] if len(varied_keys) == 1 else FIRMWARE)
     if key not in (FOLDER, *varied_keys):
+        if key == FIRMWARE:
+            advice = f"choose with --by among {', '.join(varied_keys)}" if varied_keys else "name a second study"
+            raise GroupingError(
+                f"{folders[0]} has {'several settings' if varied_keys else 'nothing'} to compare", advice
+            )
         raise UsageError(f"--by {key}: {folders[0]} does not vary it; it varies {', '.join(varied_keys) or 'nothing'}")
     cells_by_group = _sort_rows_into_cells(tables, key, varied_keys)
-    _require_group_count(key, [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows])
+    group_of_each_run = [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows]
+    _require_group_count(key, group_of_each_run, varied_keys)
     skipped = _find_unmatched_cells(cells_by_group, varied_keys)
     runs: list[StudiedRun] = []
     for group, cells in cells_by_group.items():
@@ -149,9 +177,23 @@ def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress)
         notes.append(SERVER_NOTE)
     trials = {group: _join_by_seed(run for run in runs if run.group == group) for group in cells_by_group}
     are_heals_alike = len({study.has_quiet_heals for study in studies.values()}) == 1
+
+    # One cell that all groups have shows how they differ.
+    places = [cells[runs[0].cell][0] for cells in cells_by_group.values()]
+    differences = list_differences(list_study_setups([(studies[str(folder)], row) for folder, row in places]))
     return Groups(
-        key, trials, skipped, own_metrics, main_metrics, notes, None, are_heals_alike, last_folder=folders[-1]
+        key, trials, skipped, own_metrics, main_metrics, notes, differences, are_heals_alike, last_folder=folders[-1]
     )
+
+
+def _require_results(folder: str, study: StoredStudy) -> None:
+    if not study.rows:
+        raise UsageError(f"{folder} has no runs yet; repeat its `brownout sweep`")
+    if all(row["verdict"] == FAILED for row in study.rows):
+        raise UsageError(
+            f"{folder} has nothing to compare, since none of its runs could be carried out; the first failed with:"
+            f" {study.rows[0]['found']}"
+        )
 
 
 def _sort_rows_into_cells(
@@ -220,11 +262,14 @@ def group_run_folders(
     group_by_run = _firmware_labels(manifests)
     if key is None:
         key = _choose_default_key(contents, version_count=len(set(group_by_run.values())))
+    grouping_keys = list_grouping_keys(list(manifests.values()))
     if key == FOLDER:
         group_by_run = {run: str(folder_by_run[run]) for run in manifests}
+    elif key != FIRMWARE and key in grouping_keys:
+        group_by_run = dict(zip(manifests, grouping_keys[key], strict=True))
     elif key != FIRMWARE:
         group_by_run = {run: _manifest_value(manifest, key, run) for run, manifest in manifests.items()}
-    _require_group_count(key, list(group_by_run.values()))
+    _require_group_count(key, list(group_by_run.values()), list(grouping_keys))
 
     # Runs are compared by all their metrics if there are enough of them, and nights only by those of their verdicts.
     has_enough_runs = min(Counter(group_by_run.values()).values()) >= MIN_VALUES
@@ -307,9 +352,11 @@ def _firmware_labels(manifests: Mapping[Path, Mapping[str, Any]]) -> dict[Path, 
 
 def _manifest_value(manifest: Mapping[str, Any], dotted_key: str, run: Path) -> str:
     """Looks up a key in the manifest. Dots select nested keys, as in timing.gossip_period_ms."""
+    if dotted_key in (settings := read_settings(manifest)):
+        return str(settings[dotted_key])
     value: Any = manifest
     for part in dotted_key.split("."):
         if not isinstance(value, Mapping) or part not in value:
-            raise UsageError(f"--by {dotted_key}: the manifest of {run} has no such key; it has {', '.join(manifest)}")
+            raise UsageError(f"--by {dotted_key}: the manifest of {run} has no such key; nor has its campaign")
         value = value[part]
     return str(value)

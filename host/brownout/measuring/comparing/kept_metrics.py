@@ -1,6 +1,6 @@
 """Keeps what `compare` needs of a run in its folder, since measuring it again takes seconds.
 
-The file is only a shortcut. One that is damaged, or belongs to another run or release, is passed over.
+The file is only a shortcut. One that is damaged, or belongs to another run or other code, is passed over.
 """
 
 from __future__ import annotations
@@ -8,20 +8,20 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Mapping
-from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
 from ...history.documents import read_manifest
 from ...util.atomic_write import write_text
+from .measuring_code import hash_measuring_code
 
 KEPT_METRICS = "metrics.json"
 
 
 def _seal(folder: Path, fields: Mapping[str, Any]) -> str:
-    """Changes with the release, the run and the contents."""
-    contents = json.dumps([read_manifest(folder), version("brownout"), fields])
+    """Changes with the code that measures, the run and the contents."""
+    contents = json.dumps([read_manifest(folder), hash_measuring_code(), fields])
     return hashlib.sha256(contents.encode()).hexdigest()
 
 

@@ -39,7 +39,7 @@ from ..metrics.node_traffic import node_metrics
 from .earlier_summaries import LATER_METRICS, list_earlier_samples
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
-MAIN_METRICS = ("spread_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
+MAIN_METRICS = ("spread_ms", "recovery_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
 METRICS_WITH_DISTRIBUTION = ("store_catch_up_ms", "own_spread_ms")  # besides those with further statistics
 SENT_METRICS = ("messages_sent", "bytes_sent", "messages_sent_per_s", "bytes_sent_per_s")
 PER_UPDATE_METRICS = ("messages_per_update", "bytes_per_update")

@@ -1,4 +1,4 @@
-"""The one table of metrics: what each is, its unit, which way is better, how it is sampled, and what follows it.
+"""The one table of metrics: what each is, its unit and family, which way is better, and how it is sampled.
 
 Reports and studies take their names and labels from here, the check for degradation what it follows, and `compare` what
 it gates. Must not measure.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 from functools import cache
+from typing import NamedTuple
 
 from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
 from ...checkers.analysis.service.waiting import DOWNTIME_OF
@@ -21,6 +22,7 @@ from .fault_summary import (
     FAULT_WRITE,
     LEADERLESS,
     ONSET_DOWNTIME,
+    RECOVERY_FIGURES,
 )
 
 # What gives a metric a sample: each fault, each stretch of time between the faults, or only the whole run. An extreme
@@ -33,9 +35,40 @@ COSTS = (LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY, TRAFFIC, SUSPICIONS
 STALENESS_DELAYS_MS = (10, 100, 1000)
 TAIL_PERCENTILES = (90, 99)
 # A unit -> a change that is too small to matter, whatever its percentage. A share has no unit.
-NEGLIGIBLE_CHANGES = {"ms": 0.5, "per second": 0.1, "per minute": 0.2, "per hour": 10.0, "bytes": 64.0, "": 0.002}
+TOLERANCES = {"ms": 0.5, "per second": 0.1, "per minute": 0.2, "per hour": 10.0, "bytes": 64.0, "": 0.002}
+TOLERANCES_ON_BOARDS = TOLERANCES | {"ms": 5.0}  # two runs on boards differ by that much whatever they run
+STRIKING_RATIO, DOUBLED_RATIO = 1.5, 2.0
 # In a title, the names of these kinds of fault would say nothing to the reader of a paper.
 KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
+
+
+class Family(NamedTuple):
+    """Metrics that a comparison reports as one finding.
+
+    figures: how the `figure` of its metrics begins. main_metrics: those that speak for it, besides a protocol's parts.
+    weight: its share of the chance of a false alarm. Times of faults scatter most, so they need the largest.
+    """
+
+    figures: tuple[str, ...]
+    main_metrics: tuple[str, ...]
+    weight: int = 1
+
+
+# fmt: off
+FAMILIES = {
+    "recovery": Family((*RECOVERY_FIGURES, CATCH_UP_OF, "boot", "join"), ("recovery_ms",), 10),
+    "downtime": Family((ONSET_DOWNTIME, "log downtime", "gossip downtime", DOWNTIME_OF, LEADERLESS, FAILOVER_COMMIT,
+        FAILOVER_TAKEOVER), ("onset_downtime_ms", "downtime_ms"), 4),
+    "latency": Family((LATENCY,), ("calm_write_ms",)),
+    "spread": Family((SPREAD,), ("spread_ms", "own_spread_ms")),
+    "failure detection": Family(("first suspicion", "all suspect", "first cleared", "all cleared", SUSPICIONS),
+        ("first_suspicion_ms",)),
+    "anti-entropy": Family((), ("repair_interval_ms",)),
+    "traffic": Family((MESSAGES, TRAFFIC), ("messages_sent_per_s", "bytes_sent_per_s")),
+    "wear": Family((ERASES, JOURNAL), ("erases_per_hour",)),
+    "memory": Family((MEMORY,), ("memory_bytes",)),
+}
+# fmt: on
 
 
 @dataclass(frozen=True)
@@ -47,6 +80,9 @@ class Metric:
     figure: the series in which its degradation shows, which is one of COSTS or a figure of fault_summary.py.
     by_kind: its name and its words for the faults of one kind. statistics: those that a study has beside the median.
     part_of: the metric of which it is a statistic, or the part for one kind of fault.
+    own_family: its family, if that does not follow from its figure.
+    luck_ratio: chance alone seldom makes it so many times as bad.
+    doubled_ratio: it gets at least so many times as bad if the samples that it stands for double.
     """
 
     words: str
@@ -57,6 +93,18 @@ class Metric:
     by_kind: tuple[str, str] | None = None
     statistics: tuple[str, ...] = ()
     part_of: str = ""
+    own_family: str = ""
+    luck_ratio: float = STRIKING_RATIO
+    doubled_ratio: float = DOUBLED_RATIO
+
+    @property
+    def family(self) -> str:
+        names = (name for name, family in FAMILIES.items() if self.figure.startswith(family.figures))
+        return self.own_family or next(names)
+
+    def find_tolerance(self, is_on_boards: bool) -> float:
+        """The change that is always allowed. The metrics of a user's check, which have no figure, have none."""
+        return (TOLERANCES_ON_BOARDS if is_on_boards else TOLERANCES).get(self.unit, 0.0) if self.figure else 0.0
 
     @property
     def label(self) -> str:
@@ -84,7 +132,8 @@ METRICS = {
     "join_ms": _of_faults("time from their boots until a fault's boards have reached their broker", "join"),
     "own_spread_ms": Metric("spread in your protocol, if it runs beside gossip or mirror", "ms", STRETCH, SPREAD),
     "own_catch_up_ms": _of_faults("catch-up in your protocol, if it runs beside gossip or mirror", "own catch-up"),
-    "repair_interval_ms": Metric("mean time between requests to a board to compare stores", "ms", RUN, MESSAGES),
+    "repair_interval_ms": Metric("mean time between requests to a board to compare stores", "ms", RUN, MESSAGES,
+        own_family="anti-entropy"),
     "onset_downtime_ms": _of_faults("downtime at the onset or the end of a fault", ONSET_DOWNTIME,
         "onset_downtime_of_{}_ms", "downtime at the onset or the end of {}"),
     "downtime_ms": _of_faults("downtime during a fault", "log downtime",
@@ -216,13 +265,27 @@ def find_metric(name: str) -> Metric | None:
         whole = _find_whole_metric(whole_name)
         assert whole is not None and whole.by_kind is not None
         words = whole.by_kind[1].format(KIND_PHRASES.get(kind, f"the fault {kind.replace('_', ' ')}"))
-        return Metric(words, whole.unit, whole.sampled, whole.figure, part_of=whole_name)
+
+        # Among the dozens of these, some are half as bad again by luck. Their faults also count in the whole metric.
+        return Metric(words, whole.unit, whole.sampled, whole.figure, part_of=whole_name, luck_ratio=DOUBLED_RATIO)
     whole_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
     metric = _find_whole_metric(whole_name)
     if metric is None or statistic is None:
         return metric or _find_whole_metric(name)
     sampled = metric.sampled if statistic[1] == "p90" else EXTREME
-    return Metric(f"{statistic[1]} {metric.words}", metric.unit, sampled, metric.figure, part_of=whole_name)
+
+    # Not every sample of a tail lies in the slowest quarter. Erases are too rare for their tail to show so little.
+    doubled_ratio = DOUBLED_RATIO if metric.figure == ERASES else STRIKING_RATIO
+    words = f"{statistic[1]} {metric.words}"
+    return replace(
+        metric,
+        words=words,
+        sampled=sampled,
+        by_kind=None,
+        statistics=(),
+        part_of=whole_name,
+        doubled_ratio=doubled_ratio,
+    )
 
 
 def list_statistics(name: str) -> tuple[str, ...]:

@@ -328,5 +328,5 @@ async def _read_json_body(request: Request) -> dict[str, Any]:
 def _matches_filters(row: Mapping[str, Any], find: str, verdict: str) -> bool:
     """True if a run has that verdict, and each search word occurs in one of its columns."""
     names = ("name", "campaign", "seed", "firmware", "rung", "rig", "found")
-    text = " ".join([*(str(row[name]) for name in names), row["failed_test"] or ""]).lower()
+    text = " ".join([*(str(row[name]) for name in names), *row["set"], row["failed_test"] or ""]).lower()
     return verdict in ("", row["verdict"]) and all(word in text for word in find.lower().split())

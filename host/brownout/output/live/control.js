@@ -1,9 +1,12 @@
 // The switches: each button posts its action, with the token from the URL that `brownout serve` printed.
 "use strict";
-if (location.hash.startsWith("#token=")) {
+function takeToken() {
+  if (!location.hash.startsWith("#token=")) return;
   sessionStorage.setItem("token", location.hash.slice(7));
   history.replaceState(null, "", location.pathname); // remove the token from the address bar and the history
 }
+takeToken();
+addEventListener("hashchange", takeToken); // pasting the address into the open tab does not load the page again
 const said = document.getElementById("said");
 async function ask(button) {
   const { what, action } = button.dataset, row = button.closest("tr"), boards = row ? [row.dataset.board] : [];

@@ -435,5 +435,6 @@ addEventListener("keydown", (event) => {
 });
 for (const details of document.querySelectorAll("details")) details.addEventListener("toggle", () => { dirty.add("curves"); schedule(); });
 new ResizeObserver(() => { if (picture) { dirty.add("curves").add("room"); schedule(); } }).observe(main);
+document.addEventListener("layoutchange", () => { if (picture) { curvesDrawn = -Infinity; dirty.add("curves").add("room"); draw(); } });
 connect();
 if (document.hidden) source.addEventListener("snapshot", share, { once: true });

@@ -5,14 +5,16 @@
   const findParts = (page) => [...page.querySelectorAll("[data-refreshed]")];
   const shownHtml = findParts(document).map((part) => part.innerHTML);
 
+  // What tells a control from the others, also after rows have come or gone.
+  const identify = (control) => [control.closest("[data-run]")?.dataset.run, control.tagName, control.getAttribute("href"), control.ariaLabel].join();
+
   function replacePart(part, html) {
     const ticked = new Set([...part.querySelectorAll(":checked")].map((box) => box.value));
-    const focusedName = part.querySelector("[name=run]:focus")?.value;
+    const focused = part.contains(document.activeElement) && identify(document.activeElement);
     part.innerHTML = html;
-    for (const box of part.querySelectorAll("[name=run]")) {
-      box.checked = ticked.has(box.value);
-      if (box.value === focusedName) box.focus();
-    }
+    for (const box of part.querySelectorAll("[name=run]")) box.checked = ticked.has(box.value);
+    [...part.querySelectorAll("a, input, [tabindex]")].find((control) => identify(control) === focused)?.focus({ preventScroll: true });
+    document.dispatchEvent(new Event("layoutchange"));
   }
 
   async function refresh() {

@@ -31,7 +31,7 @@ from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...protocols.votes import VoteStep
 from ...subject_table import find_subject
 from ..report.convergence import describe_headline_figures
-from ..report.cost_text import describe_degradations, list_decay_remarks
+from ..report.cost_text import describe_degradations, describe_withdrawal, list_decay_remarks
 from ..report_part import LiveSection, ReportPart
 from ..story.words import ShortNames
 from .site_links import site_fault_rules
@@ -216,7 +216,8 @@ class LiveState:
             ]
             self._add_log_line(at_ns, news["subject"], "infrastructure", self.run["mishaps"][-1])
         elif news["type"] == "decay":
-            for remark in list_decay_remarks(news["decays"]):
+            withdrawals = [describe_withdrawal(news["withdrawn"])] if news.get("withdrawn") else []
+            for remark in (*list_decay_remarks(news["decays"]), *withdrawals):
                 self.run["remarks"] = [*self.run["remarks"], remark]
                 self._add_log_line(at_ns, "", "observed", remark)
         elif news["type"] == "outlook":

@@ -6,152 +6,279 @@ Must not compute statistics.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from ...checkers.analysis.run.own_metrics import HIGHER
-from ...measuring.comparing.limits import CANNOT_BE_TOLD, NO_WORSE, WORSE, is_beyond_limit, is_unchanged
+from ...measuring.comparing import limits
+from ...measuring.comparing.families import order_families, order_in_family
+from ...measuring.comparing.findings import (
+    BETTER,
+    Finding,
+    classify_row,
+    estimate_effort,
+    is_striking,
+    list_findings,
+    list_undecided,
+)
+from ...measuring.comparing.limits import Row
 from ...measuring.metrics.metric_table import FAULT, RUN, STRETCH, find_metric
-from ...util.plurals import format_count
-from .convergence import NO_VALUE, Table, format_number, mark_figure, pick_shown_error
+from ...util.plurals import format_count, join_names
+from .convergence import NO_VALUE, Table, format_number, format_time, is_within_error, mark_figure
+from .cost_text import format_bytes
 
 HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
-BETTER = "better"
 SAMPLE_NOUNS = {RUN: "run", FAULT: "fault", STRETCH: "interval"}
-MIN_TOLD_PERCENT = 5  # a smaller change is left to the table
-MAX_TOLD_CHANGES = 2  # of each sort
+UNDECIDED = "undecided"
+STYLES = {limits.WORSE: "invalid", BETTER: "valid"}  # a line has the colour of one of the verdicts
+DOUBT_REMARKS = {
+    limits.MORE_CASES: "far more cases in the candidate",
+    limits.UNFINISHED: "often unfinished in the candidate",
+    limits.NOT_MEASURED: "not measured in the candidate",
+}
+MAX_NAMED = 4
 NIGHTS_NOTE = "the 95 % intervals cover the scatter within these runs, and not what differs from run to run"
+Comparison = Mapping[str, Any]
 
 
-def name_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
-    """A row's metric, with its cell and its group if there are several."""
-    return _add_place(comparison, row, row["metric"])
+class AnswerLine(NamedTuple):
+    """style: the verdict whose colour it has, if any."""
+
+    label: str
+    text: str
+    style: str = ""
 
 
-def name_row_in_words(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
-    """The same for people: `catch-up of the store after a power cut`."""
-    metric = find_metric(row["metric"])
-    words = metric.words if metric else row["metric"]
-    if row["over"] == STRETCH and find_unit(row) == "ms":
-        words += " between faults"
-    return _add_place(comparison, row, words)
+# Names and values.
 
 
-def _add_place(comparison: Mapping[str, Any], row: Mapping[str, Any], name: str) -> str:
-    details = ", ".join(filter(None, [row["cell"], row["group"] * (len(comparison["groups"]) > 2)]))
-    return f"{name} ({details})" if details else name
+def _list_place(comparison: Comparison, row: Row) -> list[str]:
+    """The row's cell and its group, if there are several."""
+    return list(filter(None, [row["cell"], row["group"] * (len(comparison["groups"]) > 2)]))
 
 
-def find_unit(row: Mapping[str, Any]) -> str:
+def _add_details(name: str, details: Sequence[str]) -> str:
+    return f"{name} ({', '.join(details)})" if details else name
+
+
+def name_row(comparison: Comparison, row: Row) -> str:
+    """For programs: `store_catch_up_after_cut_ms`."""
+    return _add_details(row["metric"], _list_place(comparison, row))
+
+
+def name_row_in_words(comparison: Comparison, row: Row) -> str:
+    """For people: `catch-up of the store after a power cut`."""
+    is_calm = row["over"] == STRETCH and find_unit(row) == "ms"
+    return _add_details(row["words"] + " between faults" * is_calm, _list_place(comparison, row))
+
+
+def name_family(comparison: Comparison, row: Row) -> str:
+    return _add_details(row["family"], [row["group"]] * (len(comparison["groups"]) > 2))
+
+
+def name_some(names: Sequence[str]) -> str:
+    if len(names) > MAX_NAMED + 1:
+        names = [*names[:MAX_NAMED], f"{len(names) - MAX_NAMED} more"]
+    return join_names(names)
+
+
+def find_unit(row: Row) -> str:
     metric = find_metric(row["metric"])
     return str(row["unit"] or (metric.unit if metric else ""))
 
 
-def format_side(side: Mapping[str, Any] | None, unit: str = "") -> str:
-    """The typical value of the baseline or of the candidate, with its marks, and with its error if that is large."""
-    if not side:
+def format_side(row: Row, side: str) -> str:
+    """The typical value of the baseline or of the candidate, as the report of a run writes such a value."""
+    if not (marks := row[side]):
         return NO_VALUE
-    error = pick_shown_error(side, "typical")
-    error_text = f" ± {error}" if error else ""
-    return mark_figure(f"{format_number(side['typical'])}{error_text} {unit}".rstrip(), side)
+    value, unit = marks["typical"], find_unit(row)
+    if unit == "ms" and value >= 0:
+        return format_time({**marks, "ms": value})
+    if unit == "bytes" and value >= 0:
+        return mark_figure(format_bytes(value), marks)
+    if not unit and row["metric"].endswith(("_share", "residue")):
+        value, unit = 100 * value, "%"
+    return mark_figure(f"{format_number(value)} {unit}".rstrip(), marks)
 
 
-def _format_change(row: Mapping[str, Any], change: float) -> str:
-    """With its sign, and as a percentage of the baseline unless that is zero."""
-    if baseline := abs(row["before"]["typical"]):
-        return f"{round(100 * change / baseline):+}".replace("+0", "0")
-    return "+" * (change > 0) + format_number(change)
+def has_percentage(row: Row) -> bool:
+    """The ratio of a bound to anything says nothing, and neither does that of a value that may as well be zero."""
+    if row["shift"] is None or not row["before"]["typical"]:
+        return False
+    sides = row["before"], row["after"]
+    return not any(side["more_than"] or side.get("at_most") or is_within_error(side["typical"], side) for side in sides)
 
 
-def _format_changes(row: Mapping[str, Any], *keys: str) -> str:
-    if row[keys[0]] is None:
+def _format_percentages(row: Row, *keys: str, separator: str = " .. ") -> str:
+    if row[keys[0]] is None or not has_percentage(row):
         return NO_VALUE
-    return " .. ".join(_format_change(row, row[key]) for key in keys) + " %" * bool(row["before"]["typical"])
+    percents = [round(100 * row[key] / abs(row["before"]["typical"])) for key in keys]
+    return separator.join(f"{percent:+,}" if percent else "0" for percent in percents) + " %"
 
 
-def name_result(row: Mapping[str, Any]) -> str:
-    if row["result"] == NO_WORSE and is_worth_telling(row) and _is_better(row):
-        return BETTER
-    if row["result"] == CANNOT_BE_TOLD and not row["better"]:
-        return "not judged"
-    return str(row["doubt"] or row["result"])
-
-
-def tabulate(comparison: Mapping[str, Any], rows: Sequence[Mapping[str, Any]]) -> Table:
-    return Table(list(HEADER), [_format_row(comparison, row) for row in rows])
-
-
-def _format_row(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> list[str]:
+def _count_samples(row: Row) -> str:
     old_count, new_count = (len(row["values"][side]) for side in ("before", "after"))
     counts = str(old_count) if old_count == new_count else f"{old_count} and {new_count}"
-    noun = SAMPLE_NOUNS[row["over"]] + ("" if counts == "1" else "s")
-    return [
-        ", ".join(
-            filter(None, [name_row(comparison, row), row["unit"], "higher is better" * (row["better"] == HIGHER)])
-        ),
-        format_side(row["before"]),
-        format_side(row["after"]),
-        _format_changes(row, "shift"),
-        _format_changes(row, "low", "high"),
-        f"{counts} {noun}",
-        name_result(row),
+    return f"{counts} {SAMPLE_NOUNS[row['over']]}" + ("" if counts == "1" else "s")
+
+
+def describe_change(comparison: Comparison, row: Row) -> str:
+    """`catch-up of the store after a power cut, from 200 ms to 1.80 s (+800 %, 95 % interval +610 to +990 %)`."""
+    details = []
+    if has_percentage(row):
+        details.append(_format_percentages(row, "shift"))
+    if has_percentage(row) and row["low"] is not None:
+        details.append(f"95 % interval {_format_percentages(row, 'low', 'high', separator=' to ')}")
+    values = f"from {format_side(row, 'before')} to {format_side(row, 'after')}"
+    return _add_details(f"{name_row_in_words(comparison, row)}, {values}", details)
+
+
+# The answer.
+
+
+def list_answer_lines(comparison: Comparison) -> list[AnswerLine]:
+    """A changed verdict, the sides and what differs between them, what clearly changed, and what could not be told."""
+    findings = list_findings(comparison["metrics"])
+    undecided = list_undecided(comparison["metrics"], bool(comparison["differences"]))
+    lines = _describe_changed_verdicts(comparison)
+    for index, name in enumerate(comparison["groups"]):
+        lines.append(AnswerLine("candidate" if index else "baseline", f"{name} ({_count_verdicts(comparison, name)})"))
+    lines += [AnswerLine("differs", f"{entry['aspect']}: {entry['detail']}") for entry in comparison["differences"]]
+    lines += [AnswerLine(one.sort, _describe_finding(comparison, one), STYLES.get(one.sort, "")) for one in findings]
+    if undecided:
+        is_grave = any(row["doubt"] for row in undecided)
+        lines.append(AnswerLine(UNDECIDED, _describe_undecided(comparison, undecided), "unknown" * is_grave))
+    told_rows = [*undecided, *(finding.row for finding in findings)]
+    return lines + _describe_rest(comparison, {name_family(comparison, row) for row in told_rows})
+
+
+def _count_verdicts(comparison: Comparison, group: str) -> str:
+    """`1 run, valid`, `10 runs, all valid` or `10 runs, 7 invalid and 3 valid`."""
+    counts = {"not judged" if verdict == "none" else verdict: n for verdict, n in comparison["verdicts"][group].items()}
+    run_count = comparison["groups"][group]
+    if len(counts) == 1:
+        return f"{format_count(run_count, 'run')}, {'all ' * (run_count > 1)}{next(iter(counts))}"
+    return f"{run_count} runs, {join_names([f'{count} {verdict}' for verdict, count in counts.items()])}"
+
+
+def _describe_changed_verdicts(comparison: Comparison) -> list[AnswerLine]:
+    """A line for each candidate in which another share of the runs is invalid, or else unknown."""
+    baseline, *candidates = comparison["groups"]
+    lines = []
+    for candidate in candidates:
+        for verdict in ("invalid", "unknown"):
+            (old, old_total), (new, new_total) = (
+                (comparison["verdicts"][name].get(verdict, 0), comparison["groups"][name])
+                for name in (baseline, candidate)
+            )
+            if old * new_total == new * old_total:
+                continue
+            text = (
+                f"{new} of {new_total} runs of {candidate} are {verdict}, against {old} of {old_total} in the baseline"
+            )
+            if old_total == new_total == 1:
+                old_text, new_text = (
+                    _count_verdicts(comparison, name).split(", ")[1] for name in (baseline, candidate)
+                )
+                text = f"{candidate} is {new_text}, and the baseline {old_text}"
+            lines.append(AnswerLine("verdict", text, verdict if new * old_total > old * new_total else "valid"))
+            break
+    return lines
+
+
+def _describe_finding(comparison: Comparison, finding: Finding) -> str:
+    family, change = finding.row["family"], describe_change(comparison, finding.row)
+    others = [
+        row["cell"] if row["metric"] == finding.row["metric"] else name_row_in_words(comparison, row)
+        for row in finding.other_rows
     ]
+    text = change if change.startswith(family) else f"{family}: {change}"
+    return f"{text}; also {name_some(others)}" if others else text
 
 
-def _is_better(row: Mapping[str, Any]) -> bool:
-    return bool((row["shift"] > 0) == (row["better"] == HIGHER))
-
-
-def is_worth_telling(row: Mapping[str, Any]) -> bool:
-    return bool(row["moved"] and abs(row["shift"]) > MIN_TOLD_PERCENT / 100 * abs(row["before"]["typical"]))
-
-
-def describe_change(comparison: Mapping[str, Any], row: Mapping[str, Any]) -> str:
-    """`catch-up of the store after a power cut, from 200 ms to 1800 ms (+800 %)`."""
-    before, after = (format_side(row[side], find_unit(row)) for side in ("before", "after"))
-    return f"{name_row_in_words(comparison, row)}, from {before} to {after} ({_format_changes(row, 'shift')})"
-
-
-def list_changes(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """(`worse`, `looks worse`, `better` or `changed`; what), with the largest changes of each sort first."""
-    rows_by_sort: dict[str, list[Mapping[str, Any]]] = {WORSE: [], "looks worse": [], BETTER: [], "changed": []}
-    for row in comparison["metrics"]:
-        if row["doubt"] and is_beyond_limit(row):
-            rows_by_sort["looks worse"].append(row)
-        elif row["result"] == WORSE:
-            rows_by_sort[WORSE].append(row)
-        elif is_worth_telling(row) and row["better"] and _is_better(row):
-            rows_by_sort[BETTER].insert(0, row)  # the best row comes last
-        elif is_worth_telling(row):
-            rows_by_sort["changed"].append(row)
-    return [
-        (sort, describe_change(comparison, row))
-        for sort, rows in rows_by_sort.items()
-        for row in rows[:MAX_TOLD_CHANGES]
-    ]
-
-
-def describe_no_change(comparison: Mapping[str, Any]) -> str:
-    """What stands in the place of the changes if there are none."""
-    if comparison["metrics"] and all(map(is_unchanged, comparison["metrics"])):
-        return "every metric has the same values in the candidate as in the baseline"
-    if comparison["too_few"] and all(row["low"] is None for row in comparison["metrics"]):
-        return str(comparison["too_few"])
-    return "no metric changed significantly"
-
-
-def list_sides(comparison: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """(`baseline` or `candidate`; its name and its number of runs)."""
-    return [
-        ("candidate" if index else "baseline", f"{name} ({format_count(count, 'run')})")
-        for index, (name, count) in enumerate(comparison["groups"].items())
-    ]
-
-
-def list_method_lines(comparison: Mapping[str, Any]) -> list[str]:
-    """How the runs differ, and how they were compared."""
-    lines = [f"the runs differ in their {entry['aspect']}: {entry['detail']}" for entry in comparison["differences"]]
-    if any(row["paired"] for row in comparison["metrics"]):
-        lines.append(
-            "runs with the same faults are paired" if comparison["nights"] else "runs with equal seeds are paired"
+def _describe_undecided(comparison: Comparison, rows: Sequence[Row]) -> str:
+    """If some families stand in the way of a pass, the effort is that for these alone."""
+    first, parts = rows[0], []
+    has_lead = bool(comparison["differences"]) and is_striking(first)
+    if has_lead:
+        direction = limits.WORSE if limits.find_worsening(first) > 0 else BETTER
+        parts.append(
+            f"{name_family(comparison, first)} seems {direction}: {name_row_in_words(comparison, first)}, from"
+            f" {format_side(first, 'before')} to {format_side(first, 'after')} in {_count_samples(first)}"
         )
+    if names := [_name_undecided(comparison, row) for row in rows[has_lead:]]:
+        limit_text = f"{comparison['limit_percent']:g} %"
+        parts.append(f"{join_names(names)} may or may not be within {limit_text}")
+    grave_rows = [row for row in rows if row["doubt"] or (has_lead and row is first)]
+    if effort := estimate_effort(comparison, grave_rows or rows):
+        amount = format_count(effort.run_count or effort.minutes, "more run" if effort.run_count else "more minute")
+        subject = "that"
+        if 0 < len(grave_rows) < len(rows):
+            subject = grave_rows[0]["family"] if len(grave_rows) == 1 else f"the first {len(grave_rows)}"
+        parts.append(f"{'at least' if effort.is_minimum else 'about'} {amount} on each side would decide {subject}")
+    return "; ".join(parts)
+
+
+def _name_undecided(comparison: Comparison, row: Row) -> str:
+    remark = DOUBT_REMARKS.get(row["doubt"], "")
+    if row["shift"] is None:
+        remark = remark or f"measured only in the {'baseline' if row['before'] else 'candidate'}"
+    elif row["doubt"] == limits.LOOKS_WORSE and limits.is_within_error(row):
+        remark = "the change is inside the error of its measurement"
+    elif row["doubt"] == limits.LOOKS_WORSE and limits.is_cut_short(row, "before"):
+        remark = "often unfinished in the baseline"
+    return _add_details(name_family(comparison, row), [remark] * bool(remark))
+
+
+def _describe_rest(comparison: Comparison, told_families: set[str]) -> list[AnswerLine]:
+    rows = comparison["metrics"]
+    if rows and all(map(limits.is_unchanged, rows)):
+        return [AnswerLine("the same", "every metric has the same values in the candidate as in the baseline")]
+    names = {name_family(comparison, row) for row in rows if row["result"] == limits.NO_WORSE} - told_families
+    return [AnswerLine(limits.NO_WORSE, join_names(sorted(names)))] if names else []
+
+
+def describe_values(comparison: Comparison) -> str:
+    """What kind of average the values are."""
+    samples = "faults, or the intervals between them" if comparison["nights"] else "runs, each with its median time"
+    return f"values are not medians, but nearly the geometric means of the {samples}"
+
+
+def list_method_lines(comparison: Comparison) -> list[str]:
+    """How the runs were compared."""
+    lines = [describe_values(comparison)]
+    if any(row["paired"] for row in comparison["metrics"]):
+        lines[0] += "; the same faults are paired" if comparison["nights"] else "; runs with equal seeds are paired"
     return [*lines, NIGHTS_NOTE] if comparison["nights"] else lines
+
+
+# The table.
+
+
+def name_result(row: Row) -> str:
+    if not row["better"]:
+        return "not judged"
+    return UNDECIDED if row["doubt"] else classify_row(row) or str(row["result"])
+
+
+def list_distinct_rows(comparison: Comparison) -> list[Row]:
+    """Family by family, and without those that only repeat the samples of another."""
+    rows = [row for row in comparison["metrics"] if not row["same_as"]]
+    return sorted(rows, key=lambda row: (order_families(row["family"]), row["family"], order_in_family(row)))
+
+
+def tabulate(comparison: Comparison, rows: Sequence[Row], *, has_keys: bool = False) -> Table:
+    """has_keys: the rows are named as `--metric` takes them, and not in words."""
+    name = name_row if has_keys else name_row_in_words
+    texts = [
+        [
+            name(comparison, row) + ", higher is better" * (row["better"] == HIGHER),
+            format_side(row, "before"),
+            format_side(row, "after"),
+            _format_percentages(row, "shift"),
+            _format_percentages(row, "low", "high"),
+            _count_samples(row),
+            name_result(row),
+        ]
+        for row in rows
+    ]
+    return Table(list(HEADER), texts)

@@ -120,7 +120,7 @@ def explain_marks(lines: Iterable[str]) -> str:
     return "; ".join(meaning for pattern, meaning in MARK_MEANINGS.items() if re.search(pattern, text))
 
 
-def _is_within_error(value_ms: float, marks: Figures) -> bool:
+def is_within_error(value_ms: float, marks: Figures) -> bool:
     """Whether the time may as well be zero, so that only a bound of it is known."""
     return bool(marks.get("error_ms")) and marks["error_ms"] >= value_ms
 
@@ -130,10 +130,16 @@ def _should_show_error(value_ms: float, marks: Figures) -> bool:
     return max(MIN_SHOWN_ERROR_MS, MAX_ERROR_SHARE * value_ms) <= error_ms < math.inf
 
 
+def _is_only_bound(value_ms: float, marks: Figures) -> bool:
+    """Whether it is written as a bound that includes its error. `> 169 ± 139` would say no more than `> 30`."""
+    return is_within_error(value_ms, marks) or bool(marks.get("more_than") and _should_show_error(value_ms, marks))
+
+
 def _find_known_bound(value_ms: float, marks: Figures) -> tuple[float, Figures]:
-    """A time that lies within its error of zero, as the bound that is known of it, and the marks of that bound."""
+    """The bound that is known of a time in spite of its error, and the marks of that bound."""
     if marks.get("more_than"):
-        return 0.0, marks
+        bound_ms = max(0, math.floor(value_ms - marks["error_ms"]))
+        return bound_ms - bound_ms % 10 ** max(0, len(str(bound_ms)) - 3), marks
     # It is rounded up to the digits that are printed, so that it remains a bound.
     bound_ms = value_ms + marks["error_ms"]
     step_ms = 0.1 if bound_ms < 9.9 else max(1, 10 ** (math.floor(math.log10(bound_ms)) - 2))
@@ -147,7 +153,7 @@ def format_time(duration: Figures | None) -> str:
     if duration.get(UNDER_LOAD):
         return UNDER_LOAD_TEXT
     text = format_ms(duration["ms"])
-    if _is_within_error(duration["ms"], duration):
+    if _is_only_bound(duration["ms"], duration):
         bound_ms, duration = _find_known_bound(duration["ms"], duration)
         text = format_ms(bound_ms)
     elif _should_show_error(duration["ms"], duration):
@@ -169,7 +175,7 @@ def format_statistic(summary: Figures, name: str) -> str:
 
     # If only a bound of the median is known, a higher statistic must not read as less than that bound.
     median_marks = pick_statistic(summary, "p50").marks
-    if name not in ("min", "p50") and _is_within_error(summary["p50"], median_marks) and not duration.get("more_than"):
+    if name not in ("min", "p50") and is_within_error(summary["p50"], median_marks) and not duration.get("more_than"):
         median_bound_ms, _ = _find_known_bound(summary["p50"], median_marks)
         if duration["ms"] < median_bound_ms:
             own_bound_ms, marks = _find_known_bound(duration["ms"], {"error_ms": 0.0} | duration)
@@ -180,7 +186,7 @@ def format_statistic(summary: Figures, name: str) -> str:
 def format_median_interval(summary: Figures) -> str:
     """`[94, 103]`, in the median's unit. Empty if the summary has none, or if only a bound of the median is known."""
     interval_ms = summary.get(MEDIAN_INTERVAL_KEY)
-    if interval_ms is None or _is_within_error(summary["p50"], pick_statistic(summary, "p50").marks):
+    if interval_ms is None or is_within_error(summary["p50"], pick_statistic(summary, "p50").marks):
         return ""
     low_ms, high_ms = interval_ms
     if summary["p50"] < 999.5:
@@ -190,7 +196,7 @@ def format_median_interval(summary: Figures) -> str:
 
 def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
     """Formats the `median` or the `mean` of several runs, without a unit."""
-    if _is_within_error(figure[statistic], figure):
+    if _is_only_bound(figure[statistic], figure):
         bound, marks = _find_known_bound(figure[statistic], figure)
         return mark_figure(format_number(bound, 3), marks)
     return _format_estimate(figure, statistic, digits)
@@ -198,20 +204,28 @@ def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
 
 def is_only_upper_bound(figure: Figures, statistic: str) -> bool:
     """Whether the `median` or the `mean` of several runs may as well be zero."""
-    return _is_within_error(figure[statistic], figure) and not figure.get("more_than")
+    return is_within_error(figure[statistic], figure) and not figure.get("more_than")
 
 
-def format_figure_with_interval(figure: Figures, statistic: str) -> str:
-    """Like `format_figure`, with the interval of the runs if they have one: `170 [150, 210]`."""
+def find_upper_bound(figure: Figures, statistic: str) -> float:
+    return _find_known_bound(figure[statistic], figure)[0]
+
+
+def format_figure_with_interval(figure: Figures, statistic: str, *, is_among_bounds: bool = False) -> str:
+    """Like `format_figure`, with the interval of the runs if they have one: `170 [150, 210]`.
+
+    is_among_bounds: it would read as less than the bounds beside it, only because its error is too short to be shown.
+    """
     text = format_figure(figure, statistic, 3)
+    hides_error = is_among_bounds and not figure.get("more_than") and not pick_shown_error(figure, statistic)
+    if hides_error or is_only_upper_bound(figure, statistic):
+        # An upper bound is shown only if it holds for the whole interval, which then adds nothing to it.
+        bound, marks = _find_known_bound(figure[statistic], figure)
+        if figure["low"] is None or (figure["high"] is not None and figure["high"] <= bound):
+            return mark_figure(format_number(bound, 3), marks)
+        text = _format_estimate(figure, statistic, 3)
     if figure["low"] is None:
         return text
-    # An upper bound is shown only if it holds for the whole interval, which then adds nothing to it.
-    if is_only_upper_bound(figure, statistic):
-        bound, _ = _find_known_bound(figure[statistic], figure)
-        if figure["high"] is not None and figure["high"] <= bound:
-            return text
-        text = _format_estimate(figure, statistic, 3)
     high = "∞" if figure["high"] is None else format_number(figure["high"], 3)
     return f"{text} [{format_number(figure['low'], 3)}, {high}]"
 

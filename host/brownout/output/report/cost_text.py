@@ -5,7 +5,7 @@ Takes the metric `costs` of a verdict (measuring/degradation/costs.py). Must not
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
@@ -120,6 +120,11 @@ def list_decay_remarks(decays: Sequence[Mapping[str, Any]] | None) -> list[str]:
             remark += f" It also grew on {named}."
         remarks.append(remark)
     return remarks
+
+
+def describe_withdrawal(figures: Iterable[str]) -> str:
+    names = join_names([FIGURE_NAMES[figure] for figure in sorted(figures)])
+    return f"The earlier alarm about {names} is withdrawn: the readings since then do not bear it out."
 
 
 def _name_subject(decay: Mapping[str, Any]) -> str:

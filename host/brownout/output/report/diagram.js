@@ -247,6 +247,12 @@ class Diagram {
     return best;
   }
 
+  // Following a link moves the focus to the section's heading, so the diagram takes it only after that.
+  takeFocus() {
+    this.root.closest("details").open = true;
+    setTimeout(() => this.canvas.focus({ preventScroll: true }));
+  }
+
   listen() {
     const span = () => this.until - this.from;
     const actions = {
@@ -272,13 +278,15 @@ class Diagram {
       const place = this.find(link.dataset.event);
       if (place >= 0) this.view(this.data.at[place] - 250000, this.data.at[place] + 250000);
       this.choose(place);
+      this.takeFocus();
     }));
     document.querySelectorAll("a[data-view]").forEach((link) => link.addEventListener("click", () => {
       this.view(...link.dataset.view.split(" ").map((seconds) => this.data.zero_us + 1e6 * Number(seconds)));
+      this.takeFocus();
     }));
     new ResizeObserver(() => this.draw()).observe(this.window);
     this.window.addEventListener("scroll", () => requestAnimationFrame(() => this.ink()));
-    document.addEventListener("themechange", () => this.draw());
+    for (const name of ["themechange", "layoutchange"]) document.addEventListener(name, () => this.draw());
     this.copy.addEventListener("click", async () => {
       this.said.textContent = this.copy.dataset.copy;
       await navigator.clipboard?.writeText(this.copy.dataset.copy);

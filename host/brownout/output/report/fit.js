@@ -119,6 +119,7 @@ function fitAll() {
     }
   };
   lay();
+  document.addEventListener("layoutchange", lay);
   const observer = new ResizeObserver(lay);
   observer.observe(document.body);
   for (const details of document.querySelectorAll("details")) details.addEventListener("toggle", lay);

@@ -1,4 +1,4 @@
-// Opens the collapsed sections around a link's target, and all of them for printing.
+// Opens the collapsed sections around a link's target.
 "use strict";
 {
   const reveal = (hash) => {
@@ -10,5 +10,4 @@
   addEventListener("load", () => reveal(location.hash));
   // The address does not change if the link has been followed before.
   addEventListener("click", ({ target }) => target.closest("a")?.getAttribute("href") === location.hash && reveal(location.hash));
-  addEventListener("beforeprint", () => document.querySelectorAll("details.section").forEach((part) => { part.open = true; }));
 }

@@ -33,6 +33,8 @@ STYLE = Markup(
 ).format(" ".join(f".plot .s{index}{{stroke:{rgb};fill:{rgb};stroke-width:3}}" for index, rgb in enumerate(COLOURS)))
 TOP, BOTTOM, RIGHT = 92.0, 470.0, CHART_WIDTH - RIGHT_MARGIN
 X_INSET, LETTER_WIDTH, LEGEND_ROW_HEIGHT, DODGE = 50, 13, 36, 6
+LABEL_GAP, LABEL_HEIGHT, MAX_LABEL_ROWS = 28, 28, 3
+ERROR_NAME = "error of the measurement"
 MARKERS_PER_CURVE, MAX_TICK_LENGTH, MAX_Y_TICKS = 5, 7, 14
 # An axis is logarithmic if the values of each line span this factor.
 LOGARITHMIC_X_FROM, LOGARITHMIC_Y_FROM = 4, 50
@@ -72,7 +74,7 @@ def draw_study_chart(
     y_scale = _choose_y_scale(scaled_points, is_steep)
     x_label += LOGARITHMIC_NOTE if isinstance(place_x, AxisScale) and place_x.is_logarithmic else ""
     has_categories = any(isinstance(point.x, str) for point in points)
-    parts = []
+    parts, labels = [], []
     for index, line in enumerate(lines):
         if line.theory and line.theory not in (earlier.theory for earlier in lines[:index]):
             curve = sorted((place_x(point.x), y_scale(point.y)) for point in line.theory)
@@ -82,6 +84,8 @@ def draw_study_chart(
             parts += [svg.polyline(piece, f"s{index} model", "theory") for piece in pieces]
         dodge = DODGE * (index - (len(lines) - 1) / 2)  # so that intervals do not hide each other
         parts += _draw_line(line, index, [place_x(point.x) + dodge for point in line.points], y_scale)
+        labels += [(place_x(point.x), y_scale(point.y), point.marks) for point in line.points if point.marks]
+    parts += _draw_labels(labels)
     return _frame_chart(lines, parts, [(place_x(tick), tick) for tick in x_ticks], y_scale, x_label, y_label, method)
 
 
@@ -182,10 +186,8 @@ def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale:
     parts = [] if has_categories else [svg.polyline(curve, f"{style} trace", line.name)]
     for x, point in placed:
         if point.error:
-            top_y, bottom_y = y_scale(point.y + point.error), y_scale(point.y - point.error)
-            parts.append(
-                svg.rectangle(x - 12, top_y, 24, bottom_y - top_y, f"{style} band", "error of the measurement")
-            )
+            top_y, bottom_y = y_scale(point.y + point.error), y_scale(max(0.0, point.y - point.error))
+            parts.append(svg.rectangle(x - 12, top_y, 24, bottom_y - top_y, f"{style} band", ERROR_NAME))
         if point.low is not None:
             # A mean's interval may reach down to 0, which a logarithmic axis lacks.
             low_y = BOTTOM if y_scale.is_logarithmic and point.low <= 0 else y_scale(point.low)
@@ -193,9 +195,21 @@ def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale:
             parts.append(svg.line(x, ends_y[0], x, TOP if point.high is None else ends_y[1], f"{style} range"))
             parts += [svg.line(x - 8, y, x + 8, y, style) for y in ends_y]
         parts.append(_draw_marker(index, x, y_scale(point.y)))
-        if point.marks:
-            flip_x = CHART_WIDTH - 16 - LETTER_WIDTH * len(point.marks)
-            parts.append(svg.point_label(x, y_scale(point.y) - 10, point.marks, "", flip_x, 14))
+    return parts
+
+
+def _draw_labels(labels: Sequence[tuple[float, float, str]]) -> list[Markup]:
+    """labels: a point, and its text. One that would cover another moves up, or is left to the table."""
+    parts, taken = [], list[tuple[float, float, float]]()
+    for x, point_y, text in sorted(set(labels), key=lambda label: (label[0], -label[1], label[2])):
+        width = LETTER_WIDTH * len(text)
+        left = x - LABEL_GAP - width if x + LABEL_GAP + width > CHART_WIDTH else x + LABEL_GAP
+        used_ys = [y for from_x, until_x, y in taken if from_x < left + width and left < until_x]
+        places = (point_y - 10 - LABEL_HEIGHT * row for row in range(MAX_LABEL_ROWS))
+        free_ys = [y for y in places if y >= TOP - 10 and all(abs(y - used_y) >= LABEL_HEIGHT for used_y in used_ys)]
+        if free_ys:
+            taken.append((left, left + width, free_ys[0]))
+            parts.append(svg.text(left, free_ys[0], text, "mark"))
     return parts
 
 
@@ -208,11 +222,15 @@ def _draw_legend(lines: Sequence[ChartLine], y: float) -> tuple[list[Markup], fl
     parts: list[Markup] = []
     x = LEFT_GUTTER
     theory_names = [line.theory_name for line in lines if line.theory][:1]
-    for index, name in enumerate([line.name for line in lines] + theory_names):
+    error_names = [ERROR_NAME] if any(point.error for line in lines for point in line.points) else []
+    for index, name in enumerate([line.name for line in lines] + theory_names + error_names):
         width = 84 + len(name) * LETTER_WIDTH
         if x > LEFT_GUTTER and x + width > CHART_WIDTH:
             x, y = LEFT_GUTTER, y + LEGEND_ROW_HEIGHT
-        parts.append(svg.line(x, y - 8, x + 44, y - 8, f"s{index}" if index < len(lines) else "axis model"))
+        if index < len(lines) + len(theory_names):
+            parts.append(svg.line(x, y - 8, x + 44, y - 8, f"s{index}" if index < len(lines) else "axis model"))
+        else:
+            parts.append(svg.rectangle(x + 10, y - 22, 24, 28, "s0 band"))
         parts += [_draw_marker(index, x + 22, y - 8)] if index < len(lines) else []
         for row, text in enumerate(wrap(name, MAX_LEGEND_LETTERS)):
             y += LEGEND_ROW_HEIGHT if row else 0

@@ -11,12 +11,21 @@ from itertools import product
 from typing import Any
 
 from ...checkers.analysis.stats.confidence import MIN_VALUES, MIN_VALUES_FOR_MEAN
+from ...checkers.analysis.stats.distribution import MAX_ERROR_SHARE
 from ...checkers.asked_for import describe_demand_counts
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
 from ...measuring.metrics.kind_metrics import divide_by_kind, list_shown_kinds
 from ...measuring.metrics.metric_table import metric_label, name_kind_metric
 from ...util.plurals import format_count
-from .convergence import NO_VALUE, Table, format_figure_with_interval, format_number, is_only_upper_bound, name_figure
+from .convergence import (
+    NO_VALUE,
+    Table,
+    find_upper_bound,
+    format_figure_with_interval,
+    format_number,
+    is_only_upper_bound,
+    name_figure,
+)
 
 MAX_COLUMN_VALUES = 4  # a key with more values goes into the rows of a table
 KEY_LABELS = {"timing.gossip_fanout": "fan-out"}
@@ -142,7 +151,7 @@ def metric_table(summary: Summary, name: str, statistics: Sequence[str] = (MEDIA
     columns = _list_key_columns(summary, row_keys, [cells[0] for cells in groups])
     for column_cells, statistic in product(zip(*groups, strict=True), statistics):
         heading = describe_cell(summary, column_cells[0], column_keys) or (statistic if seed_count > 1 else "measured")
-        texts = [_format_cell(cell, name, seed_count, statistic, _list_verdict_remarks(cell)) for cell in column_cells]
+        texts = [_format_cell(summary, cell, name, statistic, _list_verdict_remarks(cell)) for cell in column_cells]
         columns.append((heading, texts))
     if len(statistics) > 1:
         columns.append(("10 % to 90 % of runs", [_format_spread(cell, name) for (cell,) in groups]))
@@ -204,8 +213,8 @@ def _list_answer_columns(summary: Summary, name: str, places: Sequence[tuple[str
     for kind, cell in places:
         belongs_in_row = is_divided == (kind != WHOLE_RUN)
         row_name = name_kind_metric(name, kind) if is_divided else name
-        texts.append(_format_cell(cell, row_name, count_seeds(summary), statistic) if belongs_in_row else "")
-        means.append(_format_cell(cell, row_name, count_seeds(summary), MEAN) if belongs_in_row else "")
+        texts.append(_format_cell(summary, cell, row_name, statistic) if belongs_in_row else "")
+        means.append(_format_cell(summary, cell, row_name, MEAN) if belongs_in_row else "")
         prediction = predicted_value(cell, row_name) if belongs_in_row else None
         predictions.append("" if prediction is None else format_number(prediction, 3))
     heading = name_figure(name) + (", ms" if name.endswith("_ms") else "")
@@ -249,14 +258,23 @@ def _list_verdict_remarks(cell: Cell) -> list[str]:
     return [f"{count} {verdict}" for verdict, count in sorted(counts.items()) if count]
 
 
-def _format_cell(cell: Cell, name: str, seed_count: int, statistic: str, verdict_remarks: Sequence[str] = ()) -> str:
+def _find_largest_bound(summary: Summary, name: str, statistic: str) -> float:
+    """Among the cells in which only an upper bound of this metric is known."""
+    figures = filter(None, (cell.get(STATISTIC_TABLES[statistic], {}).get(name) for cell in summary["cells"]))
+    return max((find_upper_bound(one, statistic) for one in figures if is_only_upper_bound(one, statistic)), default=0)
+
+
+def _format_cell(summary: Summary, cell: Cell, name: str, statistic: str, verdict_remarks: Sequence[str] = ()) -> str:
     text, figure = NO_VALUE, cell.get(STATISTIC_TABLES[statistic], {}).get(name)
     remarks = list(verdict_remarks)
     if figure:
-        text = format_figure_with_interval(figure, statistic)
+        has_large_error = figure.get("error_ms", 0) >= MAX_ERROR_SHARE * figure[statistic] > 0
+        is_near_bounds = has_large_error and not is_only_upper_bound(figure, statistic)
+        is_among_bounds = is_near_bounds and figure[statistic] < _find_largest_bound(summary, name, statistic)
+        text = format_figure_with_interval(figure, statistic, is_among_bounds=is_among_bounds)
         if one_count := cell.get("ones", {}).get(name):
             remarks.insert(0, f"1 in {one_count} of {figure['count']} runs")
-        remarks += [f"from {figure['count']} of the runs"] if figure["count"] < seed_count else []
+        remarks += [f"from {figure['count']} of the runs"] if figure["count"] < count_seeds(summary) else []
     return f"{text} ({', '.join(remarks)})" if remarks and statistic == MEDIAN else text
 
 

@@ -25,5 +25,6 @@
   const fitTables = () => document.querySelectorAll(".wide > table:not(.matrix, .said)").forEach(fitTable);
   fitTables();
   document.addEventListener("toggle", fitTables, true);
+  document.addEventListener("layoutchange", fitTables);
   new ResizeObserver(() => requestAnimationFrame(fitTables)).observe(document.body);
 }

@@ -25,13 +25,13 @@ from ...execution.recording.firmware import PACKAGE, refuse_outdated
 from ...execution.recording.rerun_command import format_command, rerun_argv
 from ...history.runs import BUNDLED_FIRMWARE
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
+from ...measuring.comparing.measuring_code import hash_measuring_code
 from ...measuring.metrics.metric_table import METRICS, metric_label
 from ...util import resources
 from ...util.toml_reader import TomlTable, spelling_hint
 from .theory import apply_formulas
 
 MAX_CELLS, MAX_RUNS = 1000, 100_000
-MEASURING_FOLDERS = ("checkers", "execution", "history", "labs/simulated", "measuring", "verdicts")
 TOO_MUCH_TO_WATCH = (
     "the program's folder holds too much to watch for changes, so every `sweep` repeats all runs; give the program a"
     " folder of its own"
@@ -115,7 +115,7 @@ def plan_study(
             if fitted_campaign.boards != campaign.boards and any(map(_sets_board_count, settings)):
                 raise UsageError(f"{rig_name} has only {fitted_campaign.boards} boards, not {campaign.boards}")
             files_hash = hash_once(list_input_files(campaign, rig, firmware))
-            inputs = (replace(campaign, source="", description=""), rig.chosen, files_hash, _hash_measuring_code())
+            inputs = (replace(campaign, source="", description=""), rig.chosen, files_hash, hash_measuring_code())
             fingerprint = hashlib.sha256(ascii(inputs).encode()).hexdigest()[:12]
             cells.append(Cell(settings, campaign, rig_name, rig, firmware, notes, files_hash, fingerprint))
             run_plan = cells[-1].plan_run(seeds[0])
@@ -139,13 +139,6 @@ def list_study_warnings(study: Study) -> list[str]:
         with CampaignPart.of(cell.campaign.subject).watch_data_files() as paths:
             warnings += [TOO_MUCH_TO_WATCH] if paths is None else []
     return list(dict.fromkeys(warnings))
-
-
-@cache
-def _hash_measuring_code() -> str:
-    """An upgrade of Brownout may correct a figure, and old values must not be mixed with new ones."""
-    package = Path(__file__).parents[2]
-    return hash_files(path for folder in MEASURING_FOLDERS for path in sorted((package / folder).rglob("*.py")))
 
 
 def _sets_board_count(key: str) -> bool:

@@ -16,9 +16,10 @@ from ...checkers.asked_for import DemandCounts
 from ...checkers.expected_violations import merge_outcomes
 from ...config.campaign.fit import fit_campaign_to_rig
 from ...config.campaign.planner import load_code_of
+from ...config.campaign.recorded_tables import record_campaign
 from ...config.campaign.settings import format_setting_value, parse_setting_quantity
 from ...history.runs import BUNDLED_FIRMWARE
-from ...history.stored_study import QUIET_HEALS_KEY, STUDY_FORMAT
+from ...history.stored_study import QUIET_HEALS_KEY, SETUP_KEY, STUDY_FORMAT
 from ...history.study_folder import (
     BOARDS,
     CURVES_CSV,
@@ -39,6 +40,7 @@ from ...history.study_folder import (
     write_run_tables,
     write_table,
 )
+from ...labs.run_part import RunPart
 from ...measuring.comparing.run_summary import (
     list_main_metrics,
     metric_label,
@@ -49,7 +51,7 @@ from ...measuring.metrics.metric_table import list_kind_metrics, metric_sort_key
 from ...output.report.fault_csv import list_fault_columns
 from ...util.atomic_write import write_text
 from .curves import combine_curves, summarise_spread
-from .grid import Cell, Study
+from .grid import Cell, Study, hash_files, list_firmware_files
 from .theory import apply_formulas, predict_metrics
 
 MAX_LISTED_RUNS = 10  # of a cell's runs that are not valid; runs.csv has them all
@@ -132,6 +134,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: D
     return {
         "values": {**values, FIRMWARE: str(cell.firmware or BUNDLED_FIRMWARE), RIG: cell.rig_name},
         BOARDS: campaign.boards,
+        SETUP_KEY: _describe_setup(cell),
         "notes": [*cell.notes, *(f"{factor:g} times as slow, as measured" for factor in sorted(measured_factors))],
         "verdicts": dict(Counter(row.verdict for row in rows)),
         "unexpected": dict(Counter(row.verdict for row in surprises)),
@@ -151,6 +154,12 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: D
             name: {"value": round_significant(value), "model": model} for name, (value, model) in predictions.items()
         },
     }
+
+
+def _describe_setup(cell: Cell) -> dict[str, Any]:
+    entries = record_campaign(RunPart.of(cell.campaign.subject).find_secrets().mask(cell.campaign))
+    firmware_hash = hash_files(list_firmware_files(cell.firmware))
+    return entries | {RIG: cell.rig_name, FIRMWARE: str(cell.firmware or ""), BOARDS: [{FIRMWARE: firmware_hash}]}
 
 
 def _describe_run(study: Study, cell: Cell, row: RunRow) -> dict[str, Any]:

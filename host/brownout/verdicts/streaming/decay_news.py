@@ -1,4 +1,4 @@
-"""Tells of a cost that decays while the run goes on, once for each figure. Gives no verdicts."""
+"""Tells of a cost that decays while the run goes on, and withdraws that if it does not last. Gives no verdicts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from ...measuring.degradation.costs import is_followed, list_decays
 
 MIN_PAUSE_S, LOOK_COUNT = 30.0, 60  # between two tests, and in a whole run
 # A night is tested many times before its end, and each time is a further chance of a false alarm.
-MAX_CHANCE_PER_LOOK = MAX_CHANCE / 10
+# So all of them together get only a quarter of the chance that the test at its end has.
+MAX_CHANCE_PER_LOOK = MAX_CHANCE / 4 / LOOK_COUNT
 
 
 class DecayNews:
@@ -28,7 +29,14 @@ class DecayNews:
         if at_s < self._next_look_s:
             return []
         self._next_look_s = at_s + max(MIN_PAUSE_S, run.plan.duration_s / LOOK_COUNT)
-        decays = list_decays(run, table, list_cost_series(table), MAX_CHANCE_PER_LOOK)
+        all_series = list_cost_series(table)
+        decays = list_decays(run, table, all_series, MAX_CHANCE_PER_LOOK)
         new_decays = [decay for decay in decays if decay["figure"] not in self._reported_figures]
+
+        # An alarm stands for as long as the test at the run's end would raise it.
+        standing = list_decays(run, table, all_series) if self._reported_figures else []
+        withdrawn = sorted(self._reported_figures - {decay["figure"] for decay in standing})
         self._reported_figures.update(decay["figure"] for decay in new_decays)
-        return [{"type": "decay", "at_s": round(at_s, 3), "decays": new_decays}] if new_decays else []
+        self._reported_figures.difference_update(withdrawn)
+        news = {"type": "decay", "at_s": round(at_s, 3), "decays": new_decays, "withdrawn": withdrawn}
+        return [news] if new_decays or withdrawn else []

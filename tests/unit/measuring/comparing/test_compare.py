@@ -12,8 +12,7 @@ import pytest
 from brownout.cli import main
 from brownout.errors import UsageError
 from brownout.history.types import Operation, Outcome
-from brownout.measuring.comparing.compare import format_verdict_summary as verdict_summary
-from brownout.output.report.comparison import summarize_comparison
+from brownout.output.report.comparison_text import list_answer_lines
 from cli_runner import run_brownout_json
 from compared_runs import compare_runs
 from eventful_runs import write_run_folder
@@ -63,7 +62,7 @@ def test_compare_detects_only_changed_metric(
     put, get = metrics["operation_put_ms"], metrics["operation_get_ms"]
     assert put["moved"] and put["low"] <= 6 <= put["high"] and put["shift"] == pytest.approx(6, abs=1.5)
     assert not get["moved"] and get["low"] <= 0 <= get["high"]
-    assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms"]) == 0
+    assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms", "--all"]) == 0
     assert "operation_put_ms" in capsys.readouterr().out
 
 
@@ -73,14 +72,14 @@ def test_comparison_page_charts_both_groups(
     document, html = comparison
     assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", html)
     assert not re.search(r'<link (?!rel="icon" href="data:)', html)
-    assert re.search(r"Worse:</strong> latency of put, from 20\S* ms to 26\S* ms \(\+\d+ %\)", html)
+    assert re.search(r"Worse</dt><dd>latency of put, from 20 ms to 26 ms \(\+\d+ %", html)
 
-    # The first chart has a line for each metric. That of `put` lies beyond its limit, and that of `get` within it.
-    chart = re.findall(r'<svg [^>]*aria-label="The change of each.*?</svg>', html, re.DOTALL)[0]
-    assert html.index(chart) < html.index("<table") and chart.count('class="name"') == len(document["metrics"])
-    for name, is_beyond in (("operation_put_ms", True), ("operation_get_ms", False)):
-        change_x, limit_x = map(float, re.findall(r'<line x1="([0-9.]+)"', chart.partition(f">{name}<")[2])[:2])
-        assert (change_x > limit_x) == is_beyond
+    # The first chart has a line for each family, and that of the latency lies beyond its limit.
+    chart = re.findall(r'<svg [^>]*aria-label="The change in each.*?</svg>', html, re.DOTALL)[0]
+    assert html.index(chart) < html.index("<table")
+    assert chart.count('class="name') == len({row["family"] for row in document["metrics"]})
+    change_x, limit_x = map(float, re.findall(r'<line x1="([0-9.]+)"', chart.partition(">latency: 20 ms")[2])[:2])
+    assert change_x > limit_x
     assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms"]) == 0
     assert (
         f"page      {runs[1]}/comparison.html" in capsys.readouterr().out and Path(runs[1], "comparison.html").exists()
@@ -96,7 +95,10 @@ def test_single_runs_with_few_samples_have_no_interval(tmp_path: Path) -> None:
         [save_synthetic_run(tmp_path, rng, 100, 20.0), save_synthetic_run(tmp_path, rng, 200, 26.0)],
         "timing.gossip_period_ms",
     )
-    assert summarize_comparison(document).startswith("100: not judged; 200: not judged.")
+    assert [line.text for line in list_answer_lines(document)[:2]] == [
+        "100 (1 run, not judged)",
+        "200 (1 run, not judged)",
+    ]
     assert all(row["low"] is None for row in document["metrics"] if row["over"] == "runs")
 
 
@@ -123,7 +125,7 @@ def test_page_escapes_names_and_reports_write_errors(tmp_path: Path, capsys: pyt
 def test_key_without_two_groups_is_rejected(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     runs = [str(save_synthetic_run(tmp_path, random.Random(1), 100, 20.0)) for _ in range(2)]
     for key, message in (
-        ("timing.gossip_period_ms", "makes 1 groups"),
+        ("timing.gossip_period_ms", "these 2 runs have the same timing.gossip_period_ms"),
         ("timing.no", "no such key"),
         ("no", "no such"),
     ):
@@ -135,7 +137,7 @@ def test_many_groups_are_rejected_before_measuring(tmp_path: Path) -> None:
     for number in range(20):
         (tmp_path / f"{number}").mkdir()  # without events: to measure it would fail
         (tmp_path / f"{number}" / "manifest.json").write_text(json.dumps({"finished": True, "seed": number}))
-    with pytest.raises(UsageError, match="makes 20 groups of these 20 runs .*, ...") as raised:
+    with pytest.raises(UsageError, match="these 20 runs have 20 values of seed") as raised:
         compare_runs(sorted(tmp_path.iterdir()), "seed")
     assert len(str(raised.value)) < 200
 
@@ -148,7 +150,11 @@ def test_grouping_by_firmware_summarises_verdicts(tmp_path: Path) -> None:
         (run / "manifest.json").write_text(json.dumps(manifest))
         (run / "verdict.json").write_text(json.dumps({"verdict": "invalid" if number % 2 else "valid"}))
     document = compare_runs([*runs, tmp_path], "firmware")
-    assert verdict_summary(document) == "shipped: all 2 valid; new: 2 of 2 not valid"
+    assert list_answer_lines(document)[:3] == [
+        ("verdict", "2 of 2 runs of new are invalid, against 0 of 2 in the baseline", "invalid"),
+        ("baseline", "shipped (2 runs, all valid)", ""),
+        ("candidate", "new (2 runs, all invalid)", ""),
+    ]
     assert document["passed_over"] == {str(runs[4]): "did not end by itself", str(tmp_path): "no run"}
     for run in runs:
         manifest = json.loads((run / "manifest.json").read_text())

@@ -7,15 +7,14 @@ from random import Random
 import pytest
 from brownout.checkers.analysis.stats.change import estimate_change, find_student_chance
 from brownout.checkers.analysis.stats.distribution import Figure
-from brownout.cli.compare import select_shown_rows
 from brownout.cli.compare_gate import judge_comparison
-from brownout.measuring.comparing.groups import Groups, Trial
+from brownout.measuring.comparing.groups import Trial
 from brownout.measuring.comparing.run_setups import Setup, list_differences
 from brownout.measuring.comparing.samples import list_run_samples
 from brownout.measuring.metrics.metric_table import EXTREME, RUN, find_metric
-from brownout.output.report.comparison_text import tabulate
+from brownout.output.report.comparison_text import list_answer_lines, tabulate
 from drawn_decays import plan_soak
-from drawn_metrics import NAMES, compare_trials, draw_trial, judge_trials
+from drawn_metrics import NAMES, assert_numbers_agree, compare_trials, draw_trial, judge_trials
 from drawn_nights import draw_night
 
 FEW = ("spread_ms", "recovery_ms", "memory_bytes")
@@ -67,20 +66,8 @@ def test_unchanged_long_runs_with_different_seeds_pass_even_if_one_fault_took_fa
 )
 def test_one_kind_of_fault_may_be_half_as_bad_again_by_luck(name, ratio, exit_code):
     before = [Trial(seed, ["valid"], {("", name): Figure(100)}) for seed in range(8)]
-    after = [Trial(seed, ["valid"], {("", name): Figure(100 * ratio * 3 ** (-1) ** seed)}) for seed in range(8)]
+    after = [Trial(seed, ["valid"], {("", name): Figure(100 * ratio * 4 ** (-1) ** seed)}) for seed in range(8)]
     assert judge_trials(before, after).exit_code == exit_code
-
-
-def test_terminal_shows_what_blocks_a_pass_before_the_main_metrics_and_no_unchanged_rows():
-    def make_run(factor):
-        figures = {("", name): Figure(1000 * factor if index < 17 else 1000) for index, name in enumerate(NAMES[::-1])}
-        return [Trial(1, ["valid"], {key: value._replace(is_uncertain=True) for key, value in figures.items()})]
-
-    groups = Groups("folder", {}, {})
-    shown = select_shown_rows(compare_trials(make_run(1), make_run(2))["metrics"], groups)
-    assert [row["doubt"] for row in shown] == ["looks worse"] * 15
-    identical = compare_trials(make_run(1), make_run(1))
-    assert (select_shown_rows(identical["metrics"], groups), judge_comparison(identical).caveats) == ([], [])
 
 
 def test_metric_with_too_few_pairs_is_named_first():
@@ -92,12 +79,8 @@ def test_metric_with_too_few_pairs_is_named_first():
 
 def test_numbers_in_a_row_agree():
     document = compare_trials([draw_trial(1)], [draw_trial(2, 1, "spread_ms")])
-    for _name, baseline, candidate, change, interval, *_ in tabulate(document, document["metrics"]).rows:
-        percent = int(change.removesuffix(" %"))
-        assert percent == pytest.approx(100 * (float(candidate) / float(baseline) - 1), abs=0.501)
-        if ".." in interval:
-            low, high = map(int, interval.removesuffix(" %").split(" .. "))
-            assert low <= percent <= high
+    for cells in tabulate(document, document["metrics"]).rows:
+        assert_numbers_agree(cells)
 
 
 @pytest.mark.parametrize(("score", "degrees"), [(12.706, 1), (4.303, 2), (2.571, 5), (2.228, 10), (1.984, 100)])
@@ -155,12 +138,12 @@ def test_boards_that_are_now_left_behind_never_pass():
     assert judge_comparison(document).exit_code == 3 and document["metrics"][0]["doubt"] == "more cases"
 
 
-@pytest.mark.parametrize(("error_ms", "differences", "exit_code"), [(100, None, 1), (300, None, 3), (300, (), 1)])
-def test_difference_within_the_errors_is_unknown_unless_both_sides_share_them(error_ms, differences, exit_code):
+@pytest.mark.parametrize(("error_ms", "exit_code"), [(100, 1), (300, 3)])
+def test_difference_within_the_errors_is_unknown(error_ms, exit_code):
     def make_runs(ms):
         return [Trial(seed, ["valid"], {("", "boot_ms"): Figure(ms + seed, error_ms=error_ms)}) for seed in range(8)]
 
-    assert judge_trials(make_runs(400), make_runs(800), differences=differences).exit_code == exit_code
+    assert judge_trials(make_runs(400), make_runs(800)).exit_code == exit_code
 
 
 @pytest.mark.parametrize(
@@ -174,8 +157,8 @@ def test_only_valid_nights_pass(verdicts, exit_code):
 def test_metric_that_the_candidate_has_lost_does_not_pass():
     whole, lacking = ([draw_trial(1, names=names)] for names in (FEW, FEW[:2]))
     assert judge_trials(whole, lacking).line.endswith("did not measure these: memory_bytes")
-    result = judge_trials(lacking, whole)
-    assert result.exit_code == 0 and any("memory_bytes" in caveat for caveat in result.caveats)
+    assert judge_trials(lacking, whole).exit_code == 0
+    assert "memory (measured only in the candidate)" in str(list_answer_lines(compare_trials(lacking, whole)))
 
 
 def make_setup(seed):

@@ -29,7 +29,7 @@ def compare_values(limit_percent=20, **groups):
 
 @pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("is_paired", [True, False])
-def test_equal_groups_differ_in_at_most_one_trial_of_twenty(is_paired):
+def test_equal_groups_are_worse_in_at_most_one_trial_of_twenty(is_paired):
     """In any of eight metrics, which are skewed, related, often zero, and sometimes missing."""
     random = Random(1)
 
@@ -40,8 +40,8 @@ def test_equal_groups_differ_in_at_most_one_trial_of_twenty(is_paired):
         return Trial(seed if is_paired else None, ["valid"], figures)
 
     trials = ({side: list(map(draw_run, range(8))) for side in "ab"} for _ in range(200))
-    documents = (compare_groups(Groups("folder", groups, {})) for groups in trials)
-    assert sum(any(row["moved"] for row in document["metrics"]) for document in documents) <= 14
+    documents = (compare_groups(Groups("folder", groups, {}), limit_percent=0) for groups in trials)
+    assert sum(any(row["result"] == "worse" for row in document["metrics"]) for document in documents) <= 14
 
 
 def test_pairing_finds_what_the_seeds_hide():
@@ -74,13 +74,13 @@ def studies(tmp_path_factory):
     ("arguments", "code", "text"),
     [
         ("before after", 0, "equal seeds are paired"),
-        ("before after --fail-above 20%", 1, "repair_interval_ms (campaign.voters=3)"),
+        ("before after --fail-above 20%", 1, "to compare stores (campaign.voters="),
         ("before after --fail-above 500", 0, "no significant regression above 500 %"),
-        ("after before --fail-above 20%", 1, "bytes_per_update"),
+        ("after before --fail-above 20%", 1, "traffic: "),
         ("after before --metric repair_intervall_ms", 2, "repair_interval_ms"),
         ("after before --fail-above 20% --metric repair_interval_ms", 0, "no significant regression"),
         ("before same --fail-above 0%", 0, "skipped campaign.voters=5: not in before"),
-        ("before same after --fail-above 20% --out page.html", 1, "repair_interval_ms (campaign.voters=4, after)"),
+        ("before same after --fail-above 20% --out page.html", 1, "(campaign.voters=3, after), from "),
         ("after few --fail-above 20%", 3, "UNKNOWN: "),
         ("before after --fail-above much", 2, "such as 20%"),
         ("before --by rig", 2, "it varies campaign.voters"),

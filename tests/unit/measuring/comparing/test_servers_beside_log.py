@@ -4,7 +4,7 @@ import json
 
 import duckdb
 import pytest
-from brownout.cli.compare import select_shown_rows
+from brownout.cli.compare import select_table_rows
 from brownout.contracts import quiet
 from brownout.measuring.comparing.compare import compare_groups
 from brownout.measuring.comparing.groups import read_groups
@@ -36,7 +36,7 @@ def test_catch_up_of_a_server_stands_beside_that_of_the_log(tmp_path):
     ours = write_study(tmp_path / "ours", {}, LOG_METRICS)
     groups = read_groups([ours, write_study(tmp_path / "theirs", SERVER_MANIFEST, SERVER_METRICS)], None, quiet)
     document = compare_groups(groups)
-    assert list_values(select_shown_rows(document["metrics"], groups)) == {
+    assert list_values(select_table_rows(document, groups, shows_all=False)) == {
         "calm_write_ms": ([12.0], [6.0]),
         "log_catch_up_after_split_ms": ([200.0], [900.0]),
     }

@@ -1,0 +1,159 @@
+"""Reduces the rows of a comparison to its findings: one for each family that changed, and what could not be told.
+
+A finding is shown by the row that speaks best for it. Must not change what the gate decides.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from statistics import NormalDist
+from typing import Any, NamedTuple
+
+from ...checkers.analysis.stats.confidence import MIN_VALUES, NORMAL_QUANTILE
+from ..metrics.metric_table import DOUBLED_RATIO, RUN
+from .families import PART, WHOLE, order_families, order_in_family, rank_in_family
+from .limits import (
+    CANNOT_BE_TOLD,
+    DOUBTS,
+    FALSE_ALARM_CHANCE,
+    LOOKS_WORSE,
+    MAY_HAVE_DOUBLED,
+    WORSE,
+    Row,
+    find_worsening,
+    is_beyond_limit,
+    is_significant,
+    is_within_error,
+)
+
+BETTER, SLIGHTLY_WORSE, CHANGED = "better", "slightly worse", "changed"
+SORTS = (WORSE, BETTER, SLIGHTLY_WORSE, CHANGED)  # in the order in which they are told
+MIN_TOLD_SHARE = 0.05  # a smaller change is no finding
+POWER_QUANTILE = 0.84  # so many more standard errors decide a question in four of five cases
+
+
+class Finding(NamedTuple):
+    """sort: one of SORTS. other_rows: the family's other parts and cells of which the same holds."""
+
+    sort: str
+    row: Row
+    other_rows: Sequence[Row]
+
+
+class Effort(NamedTuple):
+    """What each side needs in addition. One of the two is 0. is_minimum: it only makes a test possible."""
+
+    run_count: int
+    minutes: int
+    is_minimum: bool
+
+
+def classify_row(row: Row) -> str | None:
+    """One of SORTS, if the row has clearly changed."""
+    if row["result"] == WORSE:
+        return WORSE
+    if not row["moved"] or abs(row["shift"]) <= MIN_TOLD_SHARE * abs(row["before"]["typical"]):
+        return None
+    if not row["better"]:
+        return CHANGED
+    return BETTER if find_worsening(row) < 0 else SLIGHTLY_WORSE
+
+
+def measure_ratio(row: Row) -> float:
+    """How many times as large the larger side is, at least. A value counts as no less than its error."""
+    if row["shift"] is None:
+        return 1.0
+    sides = sorted((row["before"], row["after"]), key=lambda side: abs(side["typical"]))
+    smaller = max(abs(sides[0]["typical"]), sides[0].get("error_ms") or 0.0) or row["allowed"] or 1e-9
+    return float(abs(sides[1]["typical"]) / smaller)
+
+
+def _group_by_family(rows: Iterable[Row]) -> list[list[Row]]:
+    """The rows of each family and candidate, without duplicates, and with the one that speaks best for them first."""
+    groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
+    for row in rows:
+        if not row["same_as"]:
+            groups[row["group"], row["family"]].append(row)
+    keys = sorted(groups, key=lambda key: order_families(key[1]))
+    return [sorted(groups[key], key=lambda row: (order_in_family(row)[:2], -measure_ratio(row))) for key in keys]
+
+
+def pick_family_rows(rows: Iterable[Row]) -> list[Row]:
+    """One of these rows for each family and candidate."""
+    return [own_rows[0] for own_rows in _group_by_family(rows)]
+
+
+def list_findings(rows: Sequence[Row]) -> list[Finding]:
+    """In the order of SORTS. A family is told twice only if it changed both ways."""
+    findings: list[Finding] = []
+    for sort in SORTS:
+        told = {(one.row["group"], one.row["family"]) for one in findings if sort != BETTER}
+        own_rows = [row for row in rows if classify_row(row) == sort and (row["group"], row["family"]) not in told]
+        for first, *others in _group_by_family(own_rows):
+            peers = [row for row in others if rank_in_family(row) == PART or row["metric"] == first["metric"]]
+            findings.append(Finding(sort, first, peers))
+    return findings
+
+
+def is_striking(row: Row) -> bool:
+    """Whether the row has doubled or halved, by more than its errors, though that may be chance."""
+    if row["shift"] is None or not row["better"] or is_within_error(row):
+        return False
+    return measure_ratio(row) >= DOUBLED_RATIO and abs(row["shift"]) > row["allowed"]
+
+
+def list_undecided(rows: Sequence[Row], do_sides_differ: bool) -> list[Row]:
+    """One row for each family that has no finding, and may have changed by more than the limit.
+
+    A row that stands in the way of a pass speaks for its family. Where the sides were set up differently, a striking
+    change is news even if it is not certain, so the largest one comes first.
+    """
+    sorts = {(finding.row["group"], finding.row["family"], finding.sort) for finding in list_findings(rows)}
+    rows = [row for row in rows if (row["group"], row["family"], WORSE) not in sorts and not row["same_as"]]
+    quiet_rows = [row for row in rows if (row["group"], row["family"], BETTER) not in sorts]
+    striking = [row for row in quiet_rows if do_sides_differ and is_striking(row) and row["result"] == CANNOT_BE_TOLD]
+    candidates = sorted(striking, key=measure_ratio)[-1:]
+    for doubt in DOUBTS:
+        candidates += pick_family_rows(row for row in rows if row["doubt"] == doubt)
+    candidates += pick_family_rows(
+        row for row in quiet_rows if row["result"] == CANNOT_BE_TOLD and row["better"] and rank_in_family(row) <= WHOLE
+    )
+    first_rows: dict[tuple[str, str], Row] = {}
+    for row in candidates:
+        first_rows.setdefault((row["group"], row["family"]), row)
+    return list(first_rows.values())
+
+
+def _estimate_growth(row: Row) -> float | None:
+    """How many times as many samples would decide the row. None if more of them would not help."""
+    if row["shift"] is None or row["doubt"] not in (None, LOOKS_WORSE, MAY_HAVE_DOUBLED):
+        return None
+    if is_significant(row) or (is_beyond_limit(row) and is_within_error(row)):
+        return None
+    if row["low"] is None:
+        return float(MIN_VALUES / min(row["before"]["count"], row["after"]["count"]))
+
+    # The standard error shrinks with the square root of the samples. A large change has to become significant.
+    # Any other has to be shown to lie within the limit, which takes longest if it is real, so none is assumed.
+    if (is_striking(row) or row["doubt"] == LOOKS_WORSE) and 0 < row["p_value"] < 1 / 2:
+        score = -NormalDist().inv_cdf(row["p_value"])
+        needed_score = -NormalDist().inv_cdf(FALSE_ALARM_CHANCE * row["share"]) + POWER_QUANTILE
+        return float(needed_score / score) ** 2
+    error = (row["high"] - row["low"]) / 2 / NORMAL_QUANTILE
+    return float((NORMAL_QUANTILE + POWER_QUANTILE) * error / row["allowed"]) ** 2 if row["allowed"] else None
+
+
+def estimate_effort(document: Mapping[str, Any], rows: Sequence[Row]) -> Effort | None:
+    """What would decide these rows: longer runs, if those have samples of all of them, and else more runs."""
+    growths = [(growth, row) for row in rows if (growth := _estimate_growth(row)) is not None]
+    if not growths:
+        return None
+    is_minimum = any(row["low"] is None for _growth, row in growths)
+    if document["nights"] and all(row["over"] != RUN for _growth, row in growths):
+        growth = max(growth for growth, _row in growths)
+        return Effort(0, max(1, math.ceil((growth - 1) * document["nights"]["length_s"] / 60)), is_minimum)
+    run_count = min(document["sizes"].values())
+    needed_count = max(growth * run_count if row["over"] == RUN else MIN_VALUES for growth, row in growths)
+    return Effort(max(1, math.ceil(round(needed_count, 6)) - run_count), 0, is_minimum)
