@@ -174,8 +174,8 @@ def assert_page_prints_whole(browser, url, paper, pdf):
     assert not any(squeeze(button) in text for button in ("Light mode", "Zoom out", "Save as")), url
     assert sum(map(int, re.findall(r"\d+", printed["ink"]))) < 3 * 128, "too pale for white paper"
     if browser.evaluate("Boolean(document.querySelector('#diagram'))"):
-        images = subprocess.run(["pdfimages", "-list", pdf], capture_output=True, text=True, check=True).stdout
-        assert printed["has_dark_labels"] and re.search(r" image +9\d\d ", images), url
+        before_its_table = text.partition("eventsinviewasatable")[0][-150:]
+        assert printed["has_dark_labels"] and re.search(r"b1b2b3.*\ds?$", before_its_table), url  # lanes and ticks
 
 
 def squeeze(text):

@@ -65,7 +65,7 @@ def _shorten(value: Any) -> Any:
 
 def flatten_tables(tables: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
     """Key -> value, with the keys as `--set` takes them: `timing.tick_ms`, `fault[0].for_s`."""
-    values = {}
+    values: dict[str, Any] = {}
     for name, value in tables.items():
         if isinstance(value, Mapping):
             values |= flatten_tables(value, f"{prefix}{name}.")

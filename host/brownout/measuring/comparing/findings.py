@@ -97,24 +97,35 @@ def list_findings(rows: Sequence[Row]) -> list[Finding]:
     return findings
 
 
-def is_striking(row: Row) -> bool:
+def _is_striking(row: Row) -> bool:
     """Whether the row has doubled or halved, by more than its errors, though that may be chance."""
     if row["shift"] is None or not row["better"] or is_within_error(row):
         return False
     return measure_ratio(row) >= DOUBLED_RATIO and abs(row["shift"]) > row["allowed"]
 
 
+def find_striking_row(rows: Sequence[Row], do_sides_differ: bool) -> Row | None:
+    """A large change that has too few samples for a test, if that is the only news about two different set-ups.
+
+    Between equal set-ups it is chance. So it is in the longest times, unless both sides had the same faults.
+    """
+    if not do_sides_differ or list_findings(rows):
+        return None
+    untested = [row for row in rows if row["low"] is None and not row["same_as"] and _is_striking(row)]
+    telling = [row for row in untested if rank_in_family(row) <= WHOLE or row["paired"]]
+    return next(iter(pick_family_rows(telling)), None)
+
+
 def list_undecided(rows: Sequence[Row], do_sides_differ: bool) -> list[Row]:
     """One row for each family that has no finding, and may have changed by more than the limit.
 
-    A row that stands in the way of a pass speaks for its family. Where the sides were set up differently, a striking
-    change is news even if it is not certain, so the largest one comes first.
+    A row that stands in the way of a pass speaks for its family, unless that has the striking row, which comes first.
     """
+    candidates = list(filter(None, [find_striking_row(rows, do_sides_differ)]))
     sorts = {(finding.row["group"], finding.row["family"], finding.sort) for finding in list_findings(rows)}
     rows = [row for row in rows if (row["group"], row["family"], WORSE) not in sorts and not row["same_as"]]
-    quiet_rows = [row for row in rows if (row["group"], row["family"], BETTER) not in sorts]
-    striking = [row for row in quiet_rows if do_sides_differ and is_striking(row) and row["result"] == CANNOT_BE_TOLD]
-    candidates = sorted(striking, key=measure_ratio)[-1:]
+    told_families = {(group, family) for group, family, _sort in sorts}
+    quiet_rows = [row for row in rows if (row["group"], row["family"]) not in told_families]
     for doubt in DOUBTS:
         candidates += pick_family_rows(row for row in rows if row["doubt"] == doubt)
     candidates += pick_family_rows(
@@ -137,7 +148,7 @@ def _estimate_growth(row: Row) -> float | None:
 
     # The standard error shrinks with the square root of the samples. A large change has to become significant.
     # Any other has to be shown to lie within the limit, which takes longest if it is real, so none is assumed.
-    if (is_striking(row) or row["doubt"] == LOOKS_WORSE) and 0 < row["p_value"] < 1 / 2:
+    if (_is_striking(row) or row["doubt"] == LOOKS_WORSE) and 0 < row["p_value"] < 1 / 2:
         score = -NormalDist().inv_cdf(row["p_value"])
         needed_score = -NormalDist().inv_cdf(FALSE_ALARM_CHANCE * row["share"]) + POWER_QUANTILE
         return float(needed_score / score) ** 2

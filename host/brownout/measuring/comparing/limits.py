@@ -35,7 +35,7 @@ def hold_against_limit(row: Row, metric: Metric, limit_percent: float, is_on_boa
     is_beyond = find_worsening(row) > allowed
     if is_beyond and row["moved"]:
         return {"result": WORSE, "doubt": None, "allowed": allowed}
-    doubt = LOOKS_WORSE if is_beyond and not _may_be_luck(row, metric, allowed) else _doubt_cases(row, metric)
+    doubt = LOOKS_WORSE if is_beyond and not _may_be_luck(row, metric, allowed, limit_percent) else _doubt_cases(row, metric)
     if not doubt and _may_have_doubled(row, metric, allowed):
         doubt = MAY_HAVE_DOUBLED
     is_within = is_unchanged(row) or _bound_worsening(row)[1] <= allowed
@@ -79,7 +79,7 @@ def _find_worsening_at(row: Row, ratio: float) -> float:
     return float(abs(row["before"]["typical"]) * (1 - 1 / ratio if row["better"] == HIGHER else ratio - 1))
 
 
-def _may_be_luck(row: Row, metric: Metric, allowed: float) -> bool:
+def _may_be_luck(row: Row, metric: Metric, allowed: float, limit_percent: float) -> bool:
     """For a row that is beyond the limit: whether that is known to be within the usual scatter."""
     if metric.sampled == EXTREME:
         if row["low"] is None and not row["paired"]:
@@ -89,7 +89,16 @@ def _may_be_luck(row: Row, metric: Metric, allowed: float) -> bool:
     least = _bound_worsening(row)[0]
     if is_significant(row) or least > allowed:
         return False
+    if metric.part_of and row["over"] == RUN and row["paired"] and _are_most_pairs_within(row, limit_percent):
+        return True  # a few runs with a slow case can move a tail, or the metric of one kind of fault, that far
     return find_worsening(row) < _find_worsening_at(row, STRIKING_RATIO if least > 0 else metric.luck_ratio)
+
+
+def _are_most_pairs_within(row: Row, limit_percent: float) -> bool:
+    """Pairs with equal values do not count, since the change may not have reached those runs."""
+    sign = -1 if row["better"] == HIGHER else 1
+    pairs = [(old, new) for old, new in zip(*row["values"].values(), strict=True) if old != new]
+    return 2 * sum(sign * (new - old) <= limit_percent / 100 * abs(old) for old, new in pairs) > len(pairs)
 
 
 def _doubt_cases(row: Row, metric: Metric) -> str | None:

@@ -100,7 +100,7 @@ def list_study_setups(runs: Sequence[tuple[StoredStudy, Mapping[str, Any]]]) -> 
     if all(recorded):
         return [Setup(entries or {}, {}) for entries in recorded]
     keys = [key for _study, row in runs for key in takewhile("seed".__ne__, row) if "." in key]
-    tables = [{CAMPAIGN: {}} | {key: row.get(key, "as in its file") for key in keys} for _study, row in runs]
+    tables = [{key: row.get(key, "as in its file") for key in keys} for _study, row in runs]
     return [
         Setup({TABLES_KEY: table, "rig": row.get("rig"), FIRMWARE: row.get(FIRMWARE)}, {})
         for table, (_study, row) in zip(tables, runs, strict=True)
@@ -170,7 +170,7 @@ def _format_value(value: Any) -> str:
 def _contrast_settings(first: Setup, second: Setup) -> dict[str, str]:
     """Key of the campaign -> how it differs. Those of `--set` come first, since others may only follow from them."""
     tables = [setup.manifest.get(TABLES_KEY) for setup in (first, second)]
-    if not all(tables):
+    if None in tables:
         tables = [_read_planned_tables(first, second), _read_planned_tables(second, first)]
     sides = [flatten_tables(table or {}) for table in tables]
     set_names = {

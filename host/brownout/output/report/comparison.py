@@ -25,6 +25,7 @@ from .comparison_text import (
     describe_change,
     find_unit,
     format_side,
+    format_sides,
     has_percentage,
     list_answer_lines,
     list_distinct_rows,
@@ -113,8 +114,11 @@ def _draw_line(comparison: Mapping[str, Any], row: Row, scale: AxisScale, top: f
     def place(change: float) -> float:
         return scale(min(MAX_RATIO, max(MIN_RATIO, find_ratio(change))))
 
-    values = f"{format_side(row, 'before')} → {format_side(row, 'after')}"
-    parts = [svg.text(LEFT_GUTTER, top + 14, f"{name_family(comparison, row)}: {values}", "name backed")]
+    # A narrow page leaves out what has the class `id`.
+    label = Markup('{}: <tspan class="id">{}, </tspan>{}').format(
+        name_family(comparison, row), name_row_in_words(comparison, row), format_sides(row)
+    )
+    parts = [svg.text(LEFT_GUTTER, top + 14, label, "name backed")]
     if not has_percentage(row):
         return parts
     middle, style = top + 25, STYLE_BY_RESULT.get(name_result(row), "still")

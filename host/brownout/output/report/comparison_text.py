@@ -16,7 +16,7 @@ from ...measuring.comparing.findings import (
     Finding,
     classify_row,
     estimate_effort,
-    is_striking,
+    find_striking_row,
     list_findings,
     list_undecided,
 )
@@ -35,6 +35,7 @@ DOUBT_REMARKS = {
     limits.UNFINISHED: "often unfinished in the candidate",
     limits.NOT_MEASURED: "not measured in the candidate",
 }
+DIRECTIONS = {HIGHER: "higher is better"}
 MAX_NAMED = 4
 NIGHTS_NOTE = "the 95 % intervals cover the scatter within these runs, and not what differs from run to run"
 Comparison = Mapping[str, Any]
@@ -86,18 +87,25 @@ def find_unit(row: Row) -> str:
     return str(row["unit"] or (metric.unit if metric else ""))
 
 
+def _find_separate_unit(row: Row) -> str:
+    """Times, sizes and shares are written with their units. Any other unit is named once for both sides."""
+    return "" if find_unit(row) in ("ms", "bytes") else find_unit(row)
+
+
 def format_side(row: Row, side: str) -> str:
     """The typical value of the baseline or of the candidate, as the report of a run writes such a value."""
     if not (marks := row[side]):
         return NO_VALUE
-    value, unit = marks["typical"], find_unit(row)
-    if unit == "ms" and value >= 0:
-        return format_time({**marks, "ms": value})
-    if unit == "bytes" and value >= 0:
-        return mark_figure(format_bytes(value), marks)
+    value, unit, sign = abs(marks["typical"]), find_unit(row), "-" * (marks["typical"] < 0)
+    if unit == "ms":
+        return sign + format_time({**marks, "ms": value})
     if not unit and row["metric"].endswith(("_share", "residue")):
-        value, unit = 100 * value, "%"
-    return mark_figure(f"{format_number(value)} {unit}".rstrip(), marks)
+        return mark_figure(f"{sign}{format_number(100 * value, 3)} %", marks)
+    return mark_figure(sign + (format_bytes(value) if unit == "bytes" else format_number(value)), marks)
+
+
+def format_sides(row: Row) -> str:
+    return f"from {format_side(row, 'before')} to {format_side(row, 'after')} {_find_separate_unit(row)}".rstrip()
 
 
 def has_percentage(row: Row) -> bool:
@@ -128,8 +136,7 @@ def describe_change(comparison: Comparison, row: Row) -> str:
         details.append(_format_percentages(row, "shift"))
     if has_percentage(row) and row["low"] is not None:
         details.append(f"95 % interval {_format_percentages(row, 'low', 'high', separator=' to ')}")
-    values = f"from {format_side(row, 'before')} to {format_side(row, 'after')}"
-    return _add_details(f"{name_row_in_words(comparison, row)}, {values}", details)
+    return _add_details(f"{name_row_in_words(comparison, row)}, {format_sides(row)}", details)
 
 
 # The answer.
@@ -198,12 +205,12 @@ def _describe_finding(comparison: Comparison, finding: Finding) -> str:
 def _describe_undecided(comparison: Comparison, rows: Sequence[Row]) -> str:
     """If some families stand in the way of a pass, the effort is that for these alone."""
     first, parts = rows[0], []
-    has_lead = bool(comparison["differences"]) and is_striking(first)
+    has_lead = first is find_striking_row(comparison["metrics"], bool(comparison["differences"]))
     if has_lead:
         direction = limits.WORSE if limits.find_worsening(first) > 0 else BETTER
         parts.append(
-            f"{name_family(comparison, first)} seems {direction}: {name_row_in_words(comparison, first)}, from"
-            f" {format_side(first, 'before')} to {format_side(first, 'after')} in {_count_samples(first)}"
+            f"{name_family(comparison, first)} seems {direction}: {name_row_in_words(comparison, first)},"
+            f" {format_sides(first)} in {_count_samples(first)}"
         )
     if names := [_name_undecided(comparison, row) for row in rows[has_lead:]]:
         limit_text = f"{comparison['limit_percent']:g} %"
@@ -211,10 +218,7 @@ def _describe_undecided(comparison: Comparison, rows: Sequence[Row]) -> str:
     grave_rows = [row for row in rows if row["doubt"] or (has_lead and row is first)]
     if effort := estimate_effort(comparison, grave_rows or rows):
         amount = format_count(effort.run_count or effort.minutes, "more run" if effort.run_count else "more minute")
-        subject = "that"
-        if 0 < len(grave_rows) < len(rows):
-            subject = grave_rows[0]["family"] if len(grave_rows) == 1 else f"the first {len(grave_rows)}"
-        parts.append(f"{'at least' if effort.is_minimum else 'about'} {amount} on each side would decide {subject}")
+        parts.append(f"{'at least' if effort.is_minimum else 'about'} {amount} on each side would decide it")
     return "; ".join(parts)
 
 
@@ -271,7 +275,7 @@ def tabulate(comparison: Comparison, rows: Sequence[Row], *, has_keys: bool = Fa
     name = name_row if has_keys else name_row_in_words
     texts = [
         [
-            name(comparison, row) + ", higher is better" * (row["better"] == HIGHER),
+            ", ".join(filter(None, [name(comparison, row), _find_separate_unit(row), DIRECTIONS.get(row["better"])])),
             format_side(row, "before"),
             format_side(row, "after"),
             _format_percentages(row, "shift"),
