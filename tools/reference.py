@@ -703,11 +703,11 @@ def replace_marked_table(page: str, name: str, new_table: str) -> str:
 def metrics_page() -> str:
     from brownout.measuring.metrics.metric_table import METRICS
 
-    rows = [(inline_code(name), metric.label) for name, metric in METRICS.items()]
+    rows = [(inline_code(name), metric.family, metric.label) for name, metric in METRICS.items()]
     mean_names = [name for name, metric in METRICS.items() if "mean" in metric.statistics]
     kind_names = [metric.by_kind[0].format("KIND") for metric in METRICS.values() if metric.by_kind]
     operation_meaning = "time from when a request of the kind NAME, such as `put`, is due until its result, ms"
-    rows.append((inline_code("operation_NAME_ms"), operation_meaning))
+    rows.append((inline_code("operation_NAME_ms"), "latency", operation_meaning))
     return (
         f"# Metrics of studies\n\n{GENERATED_NOTE}\nSource: `host/brownout/measuring/metrics/metric_table.py`.\n\n"
         "These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`.\n"
@@ -716,7 +716,7 @@ def metrics_page() -> str:
         "A board that thinks another has failed first *suspects* it, and may later *declare it dead*. Either is\n"
         "*false* if the other board had in fact been running and reachable for a whole ping interval\n"
         "(`probe_period_ms`).\n\n"
-        + markdown_table(("metric", "what is measured, and its unit"), rows)
+        + markdown_table(("metric", "family", "what is measured, and its unit"), rows)
         + "\nSpread, catch-up and divergence count only running boards, and `residue` only those that run at the end.\n"
         "A board that had an update but has lost it by then counts as never reached.\n"
         "`first_suspicion_ms` has a sample for each board that a judged fault puts out of another's reach:\n"

@@ -38,10 +38,10 @@ def judge_comparison(document: Mapping[str, Any]) -> GateResult:
     unlike = select_unlike(document["differences"]) if document["nights"] else []
     regressions = [] if unlike else [row for row in document["metrics"] if row["result"] == limits.WORSE]
     limit_text = f"{document['limit_percent']:g} %"
-    if regressions:
-        exit_code, line = 1, f"REGRESSION above {limit_text}: {_name_some(document, regressions)}"
-    elif failing_groups := _find_groups_with_more(document, "invalid"):
+    if failing_groups := _find_groups_with_more(document, "invalid"):
         exit_code, line = 1, f"REGRESSION: a larger share of the runs is invalid in {', '.join(failing_groups)}"
+    elif regressions:
+        exit_code, line = 1, f"REGRESSION above {limit_text}: {_name_some(document, regressions)}"
     elif unlike:
         aspects = join_names([difference["aspect"] for difference in unlike])
         return GateResult(3, f"UNKNOWN: these runs were not measured alike; they differ in their {aspects}")

@@ -35,7 +35,11 @@ def hold_against_limit(row: Row, metric: Metric, limit_percent: float, is_on_boa
     is_beyond = find_worsening(row) > allowed
     if is_beyond and row["moved"]:
         return {"result": WORSE, "doubt": None, "allowed": allowed}
-    doubt = LOOKS_WORSE if is_beyond and not _may_be_luck(row, metric, allowed, limit_percent) else _doubt_cases(row, metric)
+    doubt = (
+        LOOKS_WORSE
+        if is_beyond and not _may_be_luck(row, metric, allowed, limit_percent)
+        else _doubt_cases(row, metric)
+    )
     if not doubt and _may_have_doubled(row, metric, allowed):
         doubt = MAY_HAVE_DOUBLED
     is_within = is_unchanged(row) or _bound_worsening(row)[1] <= allowed

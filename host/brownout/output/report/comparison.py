@@ -15,13 +15,13 @@ from markupsafe import Markup
 from ...checkers.analysis.run.own_metrics import HIGHER
 from ...errors import UsageError
 from ...measuring.comparing.findings import BETTER, list_findings, list_undecided, pick_family_rows
-from ...measuring.comparing.limits import NO_WORSE, WORSE, Row
+from ...measuring.comparing.limits import WORSE, Row
 from ...util.atomic_write import write_text
 from . import curves, svg, templates
 from .chart_files import BOX, LINE, Chart
 from .comparison_text import (
+    BLOCKING,
     SAMPLE_NOUNS,
-    UNDECIDED,
     describe_change,
     find_unit,
     format_side,
@@ -39,13 +39,13 @@ from .convergence import MARKS_NOTE
 from .svg import CHART_WIDTH, LEFT_GUTTER, AxisScale
 
 MAX_DISTRIBUTIONS = 8
-AXIS_HEIGHT, LINE_HEIGHT = 24.0, 34.0  # a line has its name above its bar, so that a narrow page keeps its width
+AXIS_HEIGHT, LINE_HEIGHT = 24.0, 40.0  # a line has its name above its bar, so that a narrow page keeps its width
 AXIS_LEFT, AXIS_RIGHT = LEFT_GUTTER + 70, CHART_WIDTH - 70
 # The axis has the candidate as a multiple of the baseline. Whatever lies further out gets an arrow at its end.
 MIN_RATIO, MAX_RATIO = 1 / 4, 8.0
 TICK_RATIOS = (0.25, 0.5, 1.0, 2.0, 4.0, 8.0)
-STYLE_BY_RESULT = {WORSE: "worse", UNDECIDED: "doubted", BETTER: "moved"}
-STYLE_NAMES = {"worse": WORSE, "doubted": UNDECIDED, "moved": BETTER, "still": f"{NO_WORSE}, or cannot be told"}
+STYLE_BY_RESULT = {WORSE: "worse", BLOCKING: "doubted", BETTER: "moved"}
+STYLE_NAMES = {"worse": WORSE, "doubted": BLOCKING, "moved": BETTER, "still": "any other"}
 ARROW = Markup('<path class="beyond" d="M{} {}l{} -6v12z"/>')
 
 

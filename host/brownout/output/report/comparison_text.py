@@ -28,7 +28,7 @@ from .cost_text import format_bytes
 
 HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
 SAMPLE_NOUNS = {RUN: "run", FAULT: "fault", STRETCH: "interval"}
-UNDECIDED = "undecided"
+UNDECIDED, BLOCKING = "undecided", "undecided, no pass"
 STYLES = {limits.WORSE: "invalid", BETTER: "valid"}  # a line has the colour of one of the verdicts
 DOUBT_REMARKS = {
     limits.MORE_CASES: "far more cases in the candidate",
@@ -261,7 +261,9 @@ def list_method_lines(comparison: Comparison) -> list[str]:
 def name_result(row: Row) -> str:
     if not row["better"]:
         return "not judged"
-    return UNDECIDED if row["doubt"] else classify_row(row) or str(row["result"])
+    if row["doubt"]:
+        return BLOCKING
+    return classify_row(row) or (limits.NO_WORSE if row["result"] == limits.NO_WORSE else UNDECIDED)
 
 
 def list_distinct_rows(comparison: Comparison) -> list[Row]:

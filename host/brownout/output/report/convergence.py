@@ -130,7 +130,7 @@ def _should_show_error(value_ms: float, marks: Figures) -> bool:
     return max(MIN_SHOWN_ERROR_MS, MAX_ERROR_SHARE * value_ms) <= error_ms < math.inf
 
 
-def _is_only_bound(value_ms: float, marks: Figures) -> bool:
+def is_only_bound(value_ms: float, marks: Figures) -> bool:
     """Whether it is written as a bound that includes its error. `> 169 ± 139` would say no more than `> 30`."""
     return is_within_error(value_ms, marks) or bool(marks.get("more_than") and _should_show_error(value_ms, marks))
 
@@ -153,7 +153,7 @@ def format_time(duration: Figures | None) -> str:
     if duration.get(UNDER_LOAD):
         return UNDER_LOAD_TEXT
     text = format_ms(duration["ms"])
-    if _is_only_bound(duration["ms"], duration):
+    if is_only_bound(duration["ms"], duration):
         bound_ms, duration = _find_known_bound(duration["ms"], duration)
         text = format_ms(bound_ms)
     elif _should_show_error(duration["ms"], duration):
@@ -196,7 +196,7 @@ def format_median_interval(summary: Figures) -> str:
 
 def format_figure(figure: Figures, statistic: str, digits: int = 4) -> str:
     """Formats the `median` or the `mean` of several runs, without a unit."""
-    if _is_only_bound(figure[statistic], figure):
+    if is_only_bound(figure[statistic], figure):
         bound, marks = _find_known_bound(figure[statistic], figure)
         return mark_figure(format_number(bound, 3), marks)
     return _format_estimate(figure, statistic, digits)
@@ -217,6 +217,8 @@ def format_figure_with_interval(figure: Figures, statistic: str, *, is_among_bou
     is_among_bounds: it would read as less than the bounds beside it, only because its error is too short to be shown.
     """
     text = format_figure(figure, statistic, 3)
+    if figure.get("more_than") and is_only_bound(figure[statistic], figure):
+        return text  # the interval leaves out the error, and so would contradict this bound
     hides_error = is_among_bounds and not figure.get("more_than") and not pick_shown_error(figure, statistic)
     if hides_error or is_only_upper_bound(figure, statistic):
         # An upper bound is shown only if it holds for the whole interval, which then adds nothing to it.

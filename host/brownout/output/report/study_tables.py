@@ -23,6 +23,7 @@ from .convergence import (
     find_upper_bound,
     format_figure_with_interval,
     format_number,
+    is_only_bound,
     is_only_upper_bound,
     name_figure,
 )
@@ -312,6 +313,7 @@ def describe_precision(summary: Summary) -> str:
         for name in list_answer_metrics(summary)
         if name not in cell.get("ones", ())
         if (figure := cell["metrics"].get(name)) and figure["median"] and figure["high"] is not None
+        if not is_only_bound(figure["median"], figure)
     ]
     if not any(half_width for half_width, _, _ in half_widths):
         return ""
