@@ -14,6 +14,7 @@ from ..util.outputs import open_output
 from .common import PATH, json_option
 from .printing import align_columns, print_result
 from .progress import LiveProgress
+from .runs import VERDICT_COLOURS
 from .screen import LABEL_WIDTH, create_layout, print_lines
 
 if TYPE_CHECKING:
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
     from .compare_gate import GateResult
 
 RUNS_FOLDER, PAGE_NAME = Path("runs"), "comparison.html"
-VERDICT_COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 EXIT_COLOURS = {0: "green", 1: "bold red", 3: "bold yellow"}
 
 

@@ -110,7 +110,7 @@ def test_charts_show_an_error_that_matters(study):
         summary["cells"][0]["metrics"]["spread_ms"] |= {"median": median_ms, "error_ms": 3748}
         charts = draw_metric_charts(summary, "spread_ms")
         assert all(text in charts[f"spread_ms{part}.svg"] for part in ("", "-cdf", "-runs"))
-    assert charts["spread_ms.svg"].count("error of the measurement") == 1
+    assert charts["spread_ms.svg"].count("<title>error of the measurement") == 1
 
 
 def test_page_and_terminal_answer_by_kind_in_one_table(study, capsys):

@@ -15,13 +15,15 @@ from ...checkers.analysis.stats.change import estimate_change
 from ...checkers.analysis.stats.confidence import MIN_VALUES, round_significant
 from ...checkers.analysis.stats.distribution import Figure
 from ..metrics.metric_table import FAULT, RUN, STRETCH, Metric, find_metric, name_statistic
-from .families import name_duplicates, share_false_alarms
+from .families import find_originals, share_false_alarms
 from .groups import Groups, Trial
 from .limits import DEFAULT_LIMIT_PERCENT, hold_against_limit, is_cut_short, is_significant, is_within_error, rank_row
 from .run_summary import summarise_runs
 
 MIN_PAIRED_SHARE = 2 / 3  # of the values of either side; with fewer pairs, all values are compared without pairing
 TYPICAL_DIGITS = 4  # those that are shown, so that a row's change is exactly that of its two values
+RARE_SHARE = 1 / 5  # a metric is rare if no more of the runs have it
+CHANGE_KEYS = ("shift", "percent", "low", "high", "chance")  # of a row
 Values = Mapping[Hashable, Figure]  # in order; values with the same key make a pair
 
 
@@ -55,8 +57,9 @@ def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT)
 
 def _judge_rows(rows: Sequence[dict[str, Any]], groups: Groups, limit_percent: float) -> None:
     """Adds to each row whether it has changed by more than chance, and how it stands against the limit."""
-    for row, same_as in zip(rows, name_duplicates(rows), strict=True):
-        row["same_as"] = same_as
+    for row, original in zip(rows, find_originals(rows), strict=True):
+        row["same_as"] = None if original is row else original["metric"]
+        row |= {key: original[key] for key in ("before", "after", *CHANGE_KEYS)}
     for row, share in zip(rows, share_false_alarms(rows), strict=True):
         row["share"], row["within_error"], row["moved"] = round_significant(share), False, False
 
@@ -106,7 +109,9 @@ def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list
             unit = "" if metric.figure else metric.unit  # our own metrics have it in their names
             description = {"metric": name, "cell": cell, "group": group, "better": metric.better, "unit": unit}
             description |= {"family": metric.family, "words": metric.words}
-            rows.append({**description, "over": over, **_measure_change(before, after, over != RUN)})
+            change = _measure_change(before, after, over != RUN, metric.linear_share)
+            is_rare = max(len(before), len(after)) <= RARE_SHARE * len(baseline)
+            rows.append({**description, "over": over, "is_rare": is_rare, **change})
     return rows
 
 
@@ -134,7 +139,7 @@ def _number_repeats(keys: Sequence[Hashable]) -> list[Hashable]:
     return [object() if key is None else (key, keys[:index].count(key)) for index, key in enumerate(keys)]
 
 
-def _measure_change(before: Values, after: Values, is_in_order: bool) -> dict[str, Any]:
+def _measure_change(before: Values, after: Values, is_in_order: bool, linear_share: float) -> dict[str, Any]:
     shared_keys = [key for key in before if key in after]
     is_paired = len(shared_keys) >= MIN_PAIRED_SHARE * max(len(before), len(after))
     is_paired &= len(shared_keys) >= MIN_VALUES or min(len(before), len(after)) < MIN_VALUES
@@ -146,13 +151,15 @@ def _measure_change(before: Values, after: Values, is_in_order: bool) -> dict[st
     entries: dict[str, Any] = {
         "paired": is_paired,
         "values": {"before": old_values, "after": new_values},
-        "before": _summarise_side(old, old_values),
-        "after": _summarise_side(new, new_values),
-        **dict.fromkeys(("shift", "percent", "low", "high", "chance")),
+        "before": _summarise_side(old, linear_share),
+        "after": _summarise_side(new, linear_share),
+        **dict.fromkeys(CHANGE_KEYS),
     }
     if not old or not new:
         return entries
-    change = estimate_change(old_values, new_values, is_paired=is_paired, is_in_order=is_in_order)
+    change = estimate_change(
+        old_values, new_values, is_paired=is_paired, is_in_order=is_in_order, linear_share=linear_share
+    )
     baseline = entries["before"]["typical"] = _round_typical(change.before)
     candidate = entries["after"]["typical"] = _round_typical(change.after)
     shift = candidate - baseline
@@ -169,12 +176,14 @@ def _round_typical(value: float) -> float:
     return float(f"{value:.{TYPICAL_DIGITS}g}")
 
 
-def _summarise_side(figures: Sequence[Figure], values: Sequence[float]) -> dict[str, Any] | None:
+def _summarise_side(figures: Sequence[Figure], linear_share: float) -> dict[str, Any] | None:
     """Its `typical` value stands only until both sides are put on one scale."""
     if not figures:
         return None
+    values = [figure.value for figure in figures]
+    change = estimate_change(values, values[:1], is_paired=False, is_in_order=False, linear_share=linear_share)
     return {
         **summarise_runs(figures),
-        "typical": _round_typical(estimate_change(values, values[:1], is_paired=False, is_in_order=False).before),
+        "typical": _round_typical(change.before),
         "unfinished": sum(figure.is_lower_bound for figure in figures),
     }

@@ -9,7 +9,14 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Hashable, Sequence
 
-from ..metrics.metric_table import EXTREME, FAMILIES, find_metric, is_part_metric, metric_sort_key, split_kind_metric
+from ..metrics.metric_table import (
+    EXTREME,
+    FAMILIES,
+    find_metric,
+    is_part_metric,
+    metric_sort_key,
+    split_kind_metric,
+)
 from .limits import Row
 
 MAIN_SHARE = 3 / 4  # of a family's share, for its main metrics
@@ -43,13 +50,12 @@ def _identify_samples(row: Row) -> Hashable:
     return row["group"], row["cell"], row["family"], row["better"], *map(tuple, row["values"].values())
 
 
-def name_duplicates(rows: Sequence[Row]) -> list[str | None]:
-    """For each row, the metric of its family that has the very same samples and stands for it, if there is one."""
-    first_names: dict[Hashable, str] = {}
+def find_originals(rows: Sequence[Row]) -> list[Row]:
+    """For each row, the one that stands for all of its family that have the very same samples."""
+    originals: dict[Hashable, Row] = {}
     for row in sorted(rows, key=order_in_family):
-        first_names.setdefault(_identify_samples(row), row["metric"])
-    names = [first_names[_identify_samples(row)] for row in rows]
-    return [None if name == row["metric"] else name for name, row in zip(names, rows, strict=True)]
+        originals.setdefault(_identify_samples(row), row)
+    return [originals[_identify_samples(row)] for row in rows]
 
 
 def share_false_alarms(rows: Sequence[Row]) -> list[float]:

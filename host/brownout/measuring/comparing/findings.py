@@ -71,11 +71,10 @@ def measure_ratio(row: Row) -> float:
 
 
 def _group_by_family(rows: Iterable[Row]) -> list[list[Row]]:
-    """The rows of each family and candidate, without duplicates, and with the one that speaks best for them first."""
+    """The rows of each family and candidate, with the one that speaks best for them first."""
     groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
     for row in rows:
-        if not row["same_as"]:
-            groups[row["group"], row["family"]].append(row)
+        groups[row["group"], row["family"]].append(row)
     keys = sorted(groups, key=lambda key: order_families(key[1]))
     return [sorted(groups[key], key=lambda row: (order_in_family(row)[:2], -measure_ratio(row))) for key in keys]
 
@@ -123,7 +122,7 @@ def list_undecided(rows: Sequence[Row], do_sides_differ: bool) -> list[Row]:
     """
     candidates = list(filter(None, [find_striking_row(rows, do_sides_differ)]))
     sorts = {(finding.row["group"], finding.row["family"], finding.sort) for finding in list_findings(rows)}
-    rows = [row for row in rows if (row["group"], row["family"], WORSE) not in sorts and not row["same_as"]]
+    rows = [row for row in rows if (row["group"], row["family"], WORSE) not in sorts]
     told_families = {(group, family) for group, family, _sort in sorts}
     quiet_rows = [row for row in rows if (row["group"], row["family"]) not in told_families]
     for doubt in DOUBTS:

@@ -85,21 +85,25 @@ def _find_worsening_at(row: Row, ratio: float) -> float:
 
 def _may_be_luck(row: Row, metric: Metric, allowed: float, limit_percent: float) -> bool:
     """For a row that is beyond the limit: whether that is known to be within the usual scatter."""
-    if metric.sampled == EXTREME:
-        if row["low"] is None and not row["paired"]:
-            return True  # the longest times of different faults cannot be compared; their tail is tested instead
-    elif row["low"] is None or (row["over"] != RUN and row["metric"] == name_statistic(metric.part_of)):
-        return False  # too few samples show no scatter, and a single run has few of its tails
-    least = _bound_worsening(row)[0]
+    least, has_interval = _bound_worsening(row)[0], row["low"] is not None
     if is_significant(row) or least > allowed:
         return False
-    if metric.part_of and row["over"] == RUN and row["paired"] and _are_most_pairs_within(row, limit_percent):
-        return True  # a few runs with a slow case can move a tail, or the metric of one kind of fault, that far
+
+    # A few slow cases can move a tail, the metric of one kind of fault, or one that few runs have.
+    if (metric.part_of or (row["is_rare"] and not has_interval)) and _are_most_pairs_within(row, limit_percent):
+        return True
+    if metric.sampled == EXTREME:
+        if not has_interval and not row["paired"]:
+            return True  # the longest times of different faults cannot be compared; their tail is tested instead
+    elif not has_interval or (row["over"] != RUN and row["metric"] == name_statistic(metric.part_of)):
+        return False  # too few samples show no scatter, and a single run has few of its tails
     return find_worsening(row) < _find_worsening_at(row, STRIKING_RATIO if least > 0 else metric.luck_ratio)
 
 
 def _are_most_pairs_within(row: Row, limit_percent: float) -> bool:
-    """Pairs with equal values do not count, since the change may not have reached those runs."""
+    """Of the pairs of runs. Those with equal values do not count, since the change may not have reached them."""
+    if row["over"] != RUN or not row["paired"]:
+        return False
     sign = -1 if row["better"] == HIGHER else 1
     pairs = [(old, new) for old, new in zip(*row["values"].values(), strict=True) if old != new]
     return 2 * sum(sign * (new - old) <= limit_percent / 100 * abs(old) for old, new in pairs) > len(pairs)

@@ -9,10 +9,11 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, replace
 from functools import cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ...checkers.analysis.run.own_metrics import HIGHER, LOWER
 from ...checkers.analysis.service.waiting import DOWNTIME_OF
+from ...checkers.analysis.stats.change import LINEAR_SHARE
 from ...config.faults.kinds import KINDS
 from .fault_summary import (
     CATCH_UP_OF,
@@ -38,6 +39,7 @@ TAIL_PERCENTILES = (90, 99)
 TOLERANCES = {"ms": 0.5, "per second": 0.1, "per minute": 0.2, "per hour": 10.0, "bytes": 64.0, "": 0.002}
 TOLERANCES_ON_BOARDS = TOLERANCES | {"ms": 5.0}  # two runs on boards differ by that much whatever they run
 STRIKING_RATIO, DOUBLED_RATIO = 1.5, 2.0
+WAIT_LINEAR_SHARE = 1.5  # a wait for a timer may be near zero by chance, which must not weigh much
 # In a title, the names of these kinds of fault would say nothing to the reader of a paper.
 KIND_PHRASES = {"split": "a partition", "cut": "a power cut", "cycle": "a power cycle", "blackout": "a blackout"}
 
@@ -81,6 +83,7 @@ class Metric:
     by_kind: its name and its words for the faults of one kind. statistics: those that a study has beside the median.
     part_of: the metric of which it is a statistic, or the part for one kind of fault.
     own_family: its family, if that does not follow from its figure.
+    linear_share: of the scale on which it is averaged, as in stats/change.py.
     luck_ratio: chance alone seldom makes it so many times as bad.
     doubled_ratio: it gets at least so many times as bad if the samples that it stands for double.
     """
@@ -94,6 +97,7 @@ class Metric:
     statistics: tuple[str, ...] = ()
     part_of: str = ""
     own_family: str = ""
+    linear_share: float = LINEAR_SHARE
     luck_ratio: float = STRIKING_RATIO
     doubled_ratio: float = DOUBLED_RATIO
 
@@ -111,9 +115,9 @@ class Metric:
         return f"{self.words}, {self.unit}" if self.unit else self.words
 
 
-def _of_faults(words: str, figure: str, *by_kind: str, statistics: tuple[str, ...] = ()) -> Metric:
+def _of_faults(words: str, figure: str, *by_kind: str, **columns: Any) -> Metric:
     kind_texts = (by_kind[0], by_kind[1]) if by_kind else None
-    return Metric(words, "ms", FAULT, figure, by_kind=kind_texts, statistics=statistics)
+    return Metric(words, "ms", FAULT, figure, by_kind=kind_texts, **columns)
 
 
 # fmt: off
@@ -127,7 +131,7 @@ METRICS = {
     "log_catch_up_ms": _of_faults("catch-up of the log after a heal", "log catch-up",
         "log_catch_up_after_{}_ms", "catch-up of the log after {}"),
     "recovery_ms": _of_faults("time from a fault's end until the boards agree, with their boots and joins", "recovery",
-        "recovery_after_{}_ms", "time until the boards agree after {}"),
+        "recovery_after_{}_ms", "time until the boards agree after {}", linear_share=WAIT_LINEAR_SHARE),
     "boot_ms": _of_faults("time from the return of the power until a fault's boards have booted", "boot"),
     "join_ms": _of_faults("time from their boots until a fault's boards have reached their broker", "join"),
     "own_spread_ms": Metric("spread in your protocol, if it runs beside gossip or mirror", "ms", STRETCH, SPREAD),
@@ -194,7 +198,13 @@ OPERATION = Metric("latency of {}", "ms", STRETCH, LATENCY, statistics=("p90", "
 # Here `by_kind` begins with the word that comes before the kind of fault in a name.
 PART_METRICS = {
     "downtime_of_": _of_faults("downtime of {} during a fault", DOWNTIME_OF + "{}", "during", "downtime of {} during"),
-    "catch_up_of_": _of_faults("catch-up of {} after a heal", CATCH_UP_OF + "{}", "after", "catch-up of {} after"),
+    "catch_up_of_": _of_faults(
+        "catch-up of {} after a heal",
+        CATCH_UP_OF + "{}",
+        "after",
+        "catch-up of {} after",
+        linear_share=WAIT_LINEAR_SHARE,
+    ),
     "spread_of_": Metric("spread of {} to all boards", "ms", RUN, SPREAD, statistics=("mean", "p90", "p99")),
 }
 _PART_PATTERN = re.compile(rf"({'|'.join(PART_METRICS)})(\w+)_ms")
@@ -277,13 +287,13 @@ def find_metric(name: str) -> Metric | None:
     # Not every sample of a tail lies in the slowest quarter. Erases are too rare for their tail to show so little.
     doubled_ratio = DOUBLED_RATIO if metric.figure == ERASES else STRIKING_RATIO
     words = f"{statistic[1]} {metric.words}"
-    return replace(
-        metric,
-        words=words,
-        sampled=sampled,
-        by_kind=None,
-        statistics=(),
+    return Metric(
+        words,
+        metric.unit,
+        sampled,
+        metric.figure,
         part_of=whole_name,
+        own_family=metric.own_family,
         doubled_ratio=doubled_ratio,
     )
 

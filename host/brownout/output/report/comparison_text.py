@@ -244,7 +244,7 @@ def _describe_rest(comparison: Comparison, told_families: set[str]) -> list[Answ
 def describe_values(comparison: Comparison) -> str:
     """What kind of average the values are."""
     samples = "faults, or the intervals between them" if comparison["nights"] else "runs, each with its median time"
-    return f"values are not medians, but nearly the geometric means of the {samples}"
+    return f"values are not medians, but means that damp outliers, over the {samples}"
 
 
 def list_method_lines(comparison: Comparison) -> list[str]:

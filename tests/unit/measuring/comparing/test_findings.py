@@ -158,3 +158,13 @@ def test_kept_metrics_of_other_measuring_code_are_passed_over(tmp_path, monkeypa
     assert kept_metrics.read_kept_metrics(tmp_path) is not None
     monkeypatch.setattr(kept_metrics, "hash_measuring_code", lambda: "after an update")
     assert kept_metrics.read_kept_metrics(tmp_path) is None
+
+
+@pytest.mark.parametrize(("name", "count"), [("recovery_p90_ms", 8), ("failover_commit_ms", 5)])
+@pytest.mark.parametrize(("other_factor", "exit_code"), [(1.01, 0), (1, 3), (1.3, 3)])
+def test_one_slow_run_is_luck_if_the_others_scatter_within_the_limit(name, count, other_factor, exit_code):
+    before, after = make_runs(30, boot_ms=scatter(100)), make_runs(30, boot_ms=scatter(101))
+    for seed in range(count):
+        before[seed].figures["", name] = Figure(20)
+        after[seed].figures["", name] = Figure(20 * other_factor if seed else 900)
+    assert judge_comparison(compare_trials(before, after)).exit_code == exit_code

@@ -32,10 +32,17 @@ class Change(NamedTuple):
     chance: float | None = None
 
 
-def estimate_change(before: Sequence[float], after: Sequence[float], *, is_paired: bool, is_in_order: bool) -> Change:
+def estimate_change(
+    before: Sequence[float],
+    after: Sequence[float],
+    *,
+    is_paired: bool,
+    is_in_order: bool,
+    linear_share: float = LINEAR_SHARE,
+) -> Change:
     """Neither series may be empty. is_in_order: they follow each other in time, so neighbours may be alike."""
     sizes = [abs(value) for value in before if value] or [abs(value) for value in after if value] or [1.0]
-    scale = LINEAR_SHARE * median(sizes)
+    scale = linear_share * median(sizes)
     old, new = ([math.asinh(value / scale) for value in series] for series in (before, after))
     typical_before, typical_after = (scale * math.sinh(fmean(series)) for series in (old, new))
     if min(len(old), len(new)) < MIN_VALUES:
