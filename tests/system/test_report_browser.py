@@ -25,7 +25,7 @@ from terminal_screen import run_known_bug
 pytestmark = pytest.mark.rest
 
 UNFOLD_SECTIONS = (
-    "dispatchEvent(new Event('beforeprint'));"
+    "document.querySelectorAll('details.section').forEach((part) => { part.open = true; });"
     " new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))"
 )
 
@@ -183,7 +183,7 @@ def test_comparison_fits_narrow_window_and_saves_charts(browser: Browser, tmp_pa
     # By keyboard alone: everything that can be pressed or scrolled is reached, drawings and tables included.
     for _ in range(3):
         browser.press_key("Tab")
-    assert browser.evaluate("document.activeElement.getAttribute('aria-label')").startswith("The change of each")
+    assert browser.evaluate("document.activeElement.getAttribute('aria-label')").startswith("The change in each")
     browser.wait_until("document.querySelectorAll('.save button').length > 1")
     browser.evaluate("document.querySelectorAll('.save button')[1].click()")
     browser.wait_until("(document.querySelector('figure').dataset.saved || '').includes('.png ')")
