@@ -1,6 +1,7 @@
 """A value of any type that grows is a leak, and an alarm that does not last is withdrawn."""
 
 from types import SimpleNamespace
+from zlib import crc32
 
 import pytest
 from brownout import load_campaign, plan
@@ -22,25 +23,26 @@ CAMPAIGN = SimpleNamespace(name="soak")
 @pytest.mark.parametrize(
     ("definition", "statement", "name"),
     [
-        ("trail = ''", "global trail; trail += 'leak'", "tally.trail"),
-        ("TRAIL = b''", "global TRAIL; TRAIL += b'leak'", "tally.TRAIL"),
-        ("trail = ()", "global trail; trail += (1,)", "tally.trail"),
-        ("trail = 1", "global trail; trail <<= 29", "tally.trail"),
-        ("trail = ([], [])", "trail[0].append(1)", "tally.trail"),
+        ("trail = ''", "global trail; trail += 'leak'", "{}.trail"),
+        ("TRAIL = b''", "global TRAIL; TRAIL += b'leak'", "{}.TRAIL"),
+        ("trail = ()", "global trail; trail += (1,)", "{}.trail"),
+        ("trail = 1", "global trail; trail <<= 29", "{}.trail"),
+        ("trail = ([], [])", "trail[0].append(1)", "{}.trail"),
         ("class Log:\n    text = ''", "Log.text += 'leak'", "Log.text"),
         ("class Log:\n    pass\nlog = Log()\nlog.text = ''", "log.text += 'leak'", "Log.text"),
-        ("def note(lines=[]):\n    lines.append(1)", "note()", "tally.note"),
+        ("def note(lines=[]):\n    lines.append(1)", "note()", "{}.note"),
     ],
 )
 def test_growing_value_of_a_module_is_named_whatever_its_type(tmp_path, definition, statement, name):
-    run_brownout("new", "protocol", "tally", folder=tmp_path)
-    protocol = tmp_path / "tally" / "tally.py"
+    module = f"leak{crc32(definition.encode()) % 10_000}"  # a process keeps the protocols that it has loaded
+    run_brownout("new", "protocol", module, folder=tmp_path, code=0)
+    protocol = tmp_path / module / f"{module}.py"
     text = protocol.read_text().replace("    def on_tick(self):\n", f"    def on_tick(self):\n        {statement}\n")
     protocol.write_text(f"{text}\n{definition}\n")
-    campaign = '[campaign]\nname = "leaky"\nduration_s = 45\nvoters = 2\nprotocols = ["tally.py"]\n'
-    (tmp_path / "tally" / "leaky.toml").write_text(campaign)
-    history = simulate_night(plan(load_campaign(str(tmp_path / "tally" / "leaky.toml")), SIM_RIG, 1))
-    assert set(history.manifest[MEMORY_GROWTH_KEY].values()) == {name}
+    campaign = f'[campaign]\nname = "leaky"\nduration_s = 45\nvoters = 2\nprotocols = ["{module}.py"]\n'
+    (tmp_path / module / "leaky.toml").write_text(campaign)
+    history = simulate_night(plan(load_campaign(str(tmp_path / module / "leaky.toml")), SIM_RIG, 1))
+    assert set(history.manifest[MEMORY_GROWTH_KEY].values()) == {name.format(module)}
 
 
 def test_all_looks_together_have_a_part_of_the_chance_of_a_false_alarm():
