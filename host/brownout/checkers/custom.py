@@ -48,14 +48,14 @@ def check(run: Run, file: str, source: str) -> Check:
     if not callable(rules.names.get(CHECK)):
         raise UsageError(f"{file}: not a check; it has to define check(run)")
     if not _may_get_variables(rules):
-        return _call_check(run, rules)
+        return call_check(run, rules)
     has_changed_variables = watch_variables([CHECK], rules.names)
     replay = RuleReplay(run, rules, rules.late)
     if EVENTUALLY in rules.late:
         EventualityJudge(run, replay).call_rule()
     replay.advance()
-    result = _judge_with_variables(run, rules) if has_changed_variables() else _call_check(run, rules)
-    return replay.review(result, lambda: _call_check(run, rules.restart()))
+    result = _judge_with_variables(run, rules) if has_changed_variables() else call_check(run, rules)
+    return replay.review(result, lambda: call_check(run, rules.restart()))
 
 
 def _judge_with_variables(run: Run, rules: ObservationRules) -> Check:
@@ -64,7 +64,7 @@ def _judge_with_variables(run: Run, rules: ObservationRules) -> Check:
     has_written = watch_variables(_list_other_functions(rules), fresh.names)
     alone = _try_check(run, fresh)
     if alone is None or not has_written():
-        return _call_check(run, rules)
+        return call_check(run, rules)
     again, together = _try_check(run, fresh), _try_check(run, rules)
     if together is not None and together.verdict is alone.verdict:
         return together if again is not None and again.measures == alone.measures else alone
@@ -85,12 +85,12 @@ def _summarise(result: Check | None) -> tuple[Verdict, str] | None:
 def _try_check(run: Run, rules: ObservationRules) -> Check | None:
     """None if the check raises an error. So does a failed assertion, which may be about the variables."""
     try:
-        return _call_check(run, rules, may_assert=False)
+        return call_check(run, rules, may_assert=False)
     except UsageError:
         return None
 
 
-def _call_check(run: Run, rules: ObservationRules, *, may_assert: bool = True) -> Check:
+def call_check(run: Run, rules: ObservationRules, *, may_assert: bool = True) -> Check:
     """Calls it once. A result that has dropped a finding, or has asked for a wrong name, is `unknown`."""
     watched_run = WatchedRun(run)
     with watch_truth_tests() as truth_tests, watch_findings() as unread:

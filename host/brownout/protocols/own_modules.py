@@ -12,7 +12,7 @@ from __future__ import annotations
 import builtins
 import sys
 import threading
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from copy import copy
 from functools import lru_cache, partial
@@ -30,20 +30,26 @@ _lock = threading.RLock()  # the firmware finds its modules in sys.modules, whic
 
 
 @contextmanager
-def own_modules(protocols: Iterable[str]) -> Iterator[None]:
-    """Inside the block, importing one of these protocols gives a module that has just been executed."""
+def own_modules(
+    protocols: Iterable[str], codes: Mapping[str, CodeType] | None = None, earlier: Sequence[ModuleType] = ()
+) -> Iterator[list[ModuleType]]:
+    """Inside the block, importing one of these protocols gives a module that has just been executed.
+
+    codes: by protocol, what to execute in place of its source. earlier: modules to use again instead.
+    """
     sources = {name: source for name in protocols if name in PROTOCOLS and (source := PROTOCOLS[name].source)}
     modules: dict[str, ModuleType] = {}
     with _lock:
         registered = {full_name: sys.modules[full_name] for full_name in map(_full_name, sources)}
         try:
-            for name, source in sources.items():
+            sys.modules.update({module.__name__: module for module in earlier})
+            for name, source in () if earlier else sources.items():
                 module = sys.modules[_full_name(name)] = modules[name] = ModuleType(_full_name(name))
                 module.__package__ = core.__name__
                 if len(sources) > 1:
                     vars(module)["__builtins__"] = {**vars(builtins), "__import__": partial(_import_sibling, modules)}
-                exec(_compile_protocol(name, source), vars(module))
-            yield
+                exec(codes[name] if codes else _compile_protocol(name, source), vars(module))
+            yield [*earlier, *modules.values()]
         finally:
             sys.modules.update(registered)
 

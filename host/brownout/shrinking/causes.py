@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import warnings
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import redirect_stdout
 from dataclasses import replace
 from io import StringIO
@@ -13,12 +13,13 @@ from ..checkers import check_to_json, find_violated_check
 from ..checkers.analysis.timeline.timebase import TIME_KEYS, TimeConverter, move_times
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan, can_follow_steps
+from ..config.campaign.planner import plan as plan_run
 from ..config.rig.file import Rig, load_rig
 from ..errors import RigError, UsageError
 from ..history.causes import Causes, FurtherCauses, ShrunkSteps, find_first_check
 from ..history.evidence_types import CHANGE_KEY, EvidenceType, evidence_time_s, evidence_type
 from ..history.gc_tuning import raise_gc_threshold
-from ..history.types import DEGRADATION_CHECK, History
+from ..history.types import DEGRADATION_CHECK, Check, History, Verdict
 from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
 from ..protocols.registry import user_code_location
@@ -136,6 +137,15 @@ def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name
         if len(enough) < len(plan.faults):
             found["enough"] = enough
     return found
+
+
+def shorten_steps(campaign: Campaign, rig: Rig, seed: int, checks: Sequence[Check]) -> Campaign:
+    """Shrinks a campaign's own steps with the effort of a story. checks: those of its run with that seed."""
+    check = next(check for check in checks if check.verdict is Verdict.INVALID)
+    recording = Recording(plan_run(campaign, rig, seed), rig, None)
+    trials = StepTrials(rig, BrokenRule.of(check), MAX_TRIAL_CALLS, absences=recording.measure_absences())
+    draft = shrink_steps(iter_drafts(recording, check), trials, seeds=(seed,))
+    return campaign if draft is None else replace(draft.campaign, name=campaign.name, source=campaign.source)
 
 
 def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float]) -> ShrunkSteps | None:

@@ -71,7 +71,7 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
         steps = tuple(recording.list_steps(until_ns))
         # A write after the steps could become part of the cause, and would then come at a random time.
         avoids_writes = needs_ending and check.kind != FindingKind.REFUSAL
-        for workload in _list_workloads(planned.workload, avoids_writes=avoids_writes):
+        for workload in list_workloads(planned.workload, avoids_writes=avoids_writes):
             yield Draft(replace(bare, workload=workload, steps=steps, **changes), needs_ending)  # type: ignore[arg-type]
 
     if not deadlines:
@@ -104,7 +104,7 @@ def hurry_ending(campaign: Campaign) -> Campaign:
     return replace(campaign, checks=checks, workload=workload)
 
 
-def _list_workloads(original: WorkloadPlan, *, avoids_writes: bool) -> list[WorkloadPlan]:
+def list_workloads(original: WorkloadPlan, *, avoids_writes: bool) -> list[WorkloadPlan]:
     """A light load like the run's, if that had any, and none. avoids_writes: the silent one comes first."""
     silent = WorkloadPlan(
         operations_per_s=0.0,

@@ -13,10 +13,10 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
+from typing import Protocol
 
-from .engine import SimEngine
-
-STEP_MODULES = ("brownout_node.core.node", "brownout_node.hooks", "brownout.labs.simulated.observer")
+OBSERVING_MODULES = ("brownout.labs.simulated.observer", "brownout.search.quick.cluster")
+STEP_MODULES = ("brownout_node.core.node", "brownout_node.hooks", *OBSERVING_MODULES)
 INTERVAL_S = 0.25
 LIMIT_S = 5.0  # a board is some hundred times slower than this machine
 LIMIT_AFTER_HANG_S = 0.5  # the verdict stands by then, and the other boards have the same code
@@ -27,12 +27,17 @@ if hasattr(signal, "setitimer"):
     atexit.register(signal.setitimer, signal.ITIMER_VIRTUAL, 0)
 
 
+class CallCounter(Protocol):
+    @property
+    def executed_call_count(self) -> int: ...
+
+
 class EndlessLoopError(Exception):
     """Raised inside the firmware, so that its traceback shows the loop."""
 
 
 @contextmanager
-def interrupt_endless_loops(engine: SimEngine) -> Iterator[None]:
+def interrupt_endless_loops(engine: CallCounter) -> Iterator[None]:
     if not hasattr(signal, "setitimer") or threading.current_thread() is not threading.main_thread():
         yield
         return

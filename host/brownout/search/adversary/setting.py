@@ -89,8 +89,8 @@ def draw_setting(campaign: Campaign, tactics: Tactics, random: Random, seed: int
     has_last_cut = seed % LAST_CUT_PERIOD == 0 and _can_judge_last_cut(campaign)
     has_last_restart = seed % LAST_RESTART_PERIOD == LAST_RESTART_TURN and _can_judge_last_restart(campaign)
     # Little can go wrong among the two boards that such a cut would leave of three.
-    drawn = _with_few_boards(campaign, (max(BOARD_COUNTS),) if has_last_cut else BOARD_COUNTS, random)
-    drawn, timeout_ms = _with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
+    drawn = with_few_boards(campaign, (max(BOARD_COUNTS),) if has_last_cut else BOARD_COUNTS, random)
+    drawn, timeout_ms = with_short_times(drawn, Means.LOW_LIMITS in tactics.means, random)
 
     delay_ms = campaign.network.worst_conditions[0] if campaign.network else 0.0
     timeout_ms = max(timeout_ms, round(MIN_TRANSITS_PER_TIMEOUT * delay_ms))
@@ -160,7 +160,7 @@ def _can_judge_last_restart(campaign: Campaign) -> bool:
     return (has_rule or has_digests) and is_allowed and campaign.checks.converge_within_s <= MAX_SIEGE_S
 
 
-def _with_few_boards(campaign: Campaign, counts: Sequence[int], random: Random) -> Campaign:
+def with_few_boards(campaign: Campaign, counts: Sequence[int], random: Random) -> Campaign:
     if names_boards(campaign):
         return replace(campaign, serial_only=0)
     min_count = max(min(BOARD_COUNTS), fewest_voters(campaign))
@@ -172,7 +172,7 @@ def _with_few_boards(campaign: Campaign, counts: Sequence[int], random: Random) 
     return replace(campaign, voters=voter_count, learners=board_count - voter_count, serial_only=0, sites=sites)
 
 
-def _with_short_times(campaign: Campaign, has_low_limits: bool, random: Random) -> tuple[Campaign, int]:
+def with_short_times(campaign: Campaign, has_low_limits: bool, random: Random) -> tuple[Campaign, int]:
     """Returns the campaign with drawn options and timing, and the protocols' longest timeout in milliseconds."""
     if not custom_protocols.has_own_code(campaign):
         timing = rare_conditions.quick_timing(campaign)

@@ -1,0 +1,14 @@
+"""The quick loop: it searches a user's protocol without the simulator's harness, and goes on from rare states.
+
+    cluster.py    boards that are called directly; clients.py has their clients, and snapshots.py copies them
+    links.py      which of their messages arrive
+    paths.py      makes a protocol report the path that each step takes through its code
+    relations.py  says how a board's state relates to that of the others
+    archive.py    keeps the moments at which those were rare
+    rollouts.py   makes short runs with random faults, mostly from such a moment
+    endings.py    ends each with what the boards owe; rules.py applies the checks
+    steps.py      writes a suspect run as a campaign; shortening.py leaves out what that does not need
+    search.py     does all that for one seed
+
+It only raises suspicions. The verdict is that of the ordinary simulator on that campaign.
+"""

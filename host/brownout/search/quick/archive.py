@@ -1,0 +1,82 @@
+"""Keeps the moments at which a board did something rare, so that the search can go on from there.
+
+That is Go-Explore (Ecoffet et al., Nature 590, 2021). A step is described by a set of bits. It founds a *cell* if two
+of them have never occurred together, such as "the board is in a minority" and "the branch in line 42 is taken". Each
+step belongs to the youngest cell that it contains, which is usually its rarest.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from random import Random
+from typing import Generic, TypeVar
+
+MOMENTS_PER_CELL = 4
+CANDIDATE_COUNT = 12  # so many cells compete for each pick
+Moment = TypeVar("Moment")
+
+
+@dataclass(slots=True)
+class Cell(Generic[Moment]):
+    """hit_count: the rollouts that have reached it. moments: a sample of those, each with the length of its history."""
+
+    hit_count: int = 0
+    pick_count: int = 0
+    last_rollout: int = -1
+    moments: list[tuple[int, Moment]] = field(default_factory=list)
+
+
+class Archive(Generic[Moment]):
+    def __init__(self, random: Random, take_moment: Callable[[int], Moment]) -> None:
+        self._random, self._take_moment = random, take_moment
+        self._cells: list[Cell[Moment]] = []
+        self._cell_by_bits: dict[int, Cell[Moment]] = {}
+        self._cells_by_bit = defaultdict[int, list[tuple[int, int]]](list)  # the number and the bits of each
+        self._partners = defaultdict[int, int](int)  # bit -> the bits with which it has occurred
+
+    def note_step(self, board: int, bits: int, rollout: int, length: int) -> None:
+        """Each cell keeps a sample of its rollouts, and prefers short histories."""
+        cell = self._cell_by_bits.get(bits) or self._find_cell(bits)
+        if cell.last_rollout == rollout:
+            return
+        cell.last_rollout = rollout
+        cell.hit_count += 1
+        if len(cell.moments) < MOMENTS_PER_CELL:
+            cell.moments.append((length, self._take_moment(board)))
+            return
+        index = cell.hit_count % MOMENTS_PER_CELL
+        if self._random.random() * cell.hit_count < (12 if length < cell.moments[index][0] else 1):
+            cell.moments[index] = length, self._take_moment(board)
+
+    def _find_cell(self, bits: int) -> Cell[Moment]:
+        newly_paired, rest, youngest = 0, bits, 0
+        while rest:
+            bit = rest & -rest
+            rest ^= bit
+            if bits & ~self._partners[bit]:
+                self._partners[bit] |= bits
+                newly_paired |= bit
+            for number, cell_bits in reversed(self._cells_by_bit[bit]):
+                if number < youngest:
+                    break
+                if cell_bits & bits == cell_bits:
+                    youngest = number
+        if newly_paired:
+            youngest = len(self._cells)
+            self._cells.append(Cell())
+            # It is filed under the bit that has the fewest cells so far, which keeps those lists short.
+            lists = (cells for bit, cells in self._cells_by_bit.items() if bit & newly_paired)
+            min(lists, key=len).append((youngest, newly_paired))
+        cell = self._cell_by_bits[bits] = self._cells[youngest]
+        return cell
+
+    def pick(self) -> Moment | None:
+        """A moment of a cell that few rollouts have reached, and from which few have started."""
+        if not self._cells:
+            return None
+        candidates = self._random.choices(self._cells, k=CANDIDATE_COUNT)
+        cell = min(candidates, key=lambda cell: cell.hit_count**0.6 * (cell.pick_count + 2))
+        cell.pick_count += 1
+        return self._random.choice(cell.moments)[1] if cell.moments else None

@@ -1,0 +1,118 @@
+"""Decides which messages of a lean cluster arrive, and in which order. Must not decide when links change."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
+from random import Random
+
+from ..assumptions import list_excluded_kinds
+from .cluster import BadLuckError, LeanCluster, Letter, SuspicionError
+
+FAULT_KINDS = frozenset(("reset", "cut", "split", "one_way", "drop", "duplicate", "hold"))
+MAX_PER_MOMENT = 300  # further messages arrive at the next one
+MAX_QUEUE = 2000  # a longer one is a storm
+MAX_HELD = 60
+STORM = "storm"
+HEADER_FIELDS = 6
+WHOLE_PAST = 300  # messages
+
+
+class Links:
+    """hearers: by board, those that get its messages. held: what has been kept back until the links change.
+
+    allowed: the kinds of fault that the campaign does not exclude.
+    """
+
+    def __init__(self, cluster: LeanCluster, random: Random) -> None:
+        self._cluster, self._random = cluster, random
+        self.allowed = FAULT_KINDS - list_excluded_kinds(cluster.setting.campaign)
+        self.may_echo = {"duplicate", "hold"} <= self.allowed
+        self.hearers: dict[int, frozenset[int]] = {}
+        self.minority: frozenset[int] = frozenset()
+        self.held: tuple[Letter, ...] = ()
+        self.calm_down()
+
+    def calm_down(self) -> None:
+        self._loss, self._lost_kind, self._doubled_kind, self._is_shuffled, self._holds = 0.0, 0, 0, False, False
+        self._doubling_board = self._double_count = 0
+
+    def draw_noise(self, kinds: Sequence[int]) -> None:
+        """kinds: those of the protocol's messages."""
+        draw, choose = self._random.random, self._random.choice
+        self.calm_down()
+        self._is_shuffled, self._holds = draw() < 0.25, "hold" in self.allowed and draw() < 0.3
+        if "drop" in self.allowed:
+            self._loss = choose((0, 0, 0, 0.05, 0.25))
+            self._lost_kind = choose(kinds) if kinds and draw() < 0.3 else 0
+        if "duplicate" in self.allowed and kinds and draw() < 0.5:
+            self._doubled_kind = choose(kinds)
+
+    def double_next_messages(self, board: int) -> None:
+        """Only a few, since the answers to doubles would be doubled again."""
+        self._doubling_board, self._double_count = board, 4 * ("duplicate" in self.allowed)
+
+    def connect(self, groups: Iterable[Sequence[int]]) -> None:
+        self.hearers = {board: frozenset(group) for group in groups for board in group}
+        self.minority = frozenset(board for board, group in self.hearers.items() if 2 * len(group) <= len(self.hearers))
+        self._cluster.queue.extendleft(reversed(self.held))
+        self.held = ()
+
+    def drain(self, should_stop: Callable[[], bool] | None = None) -> bool:
+        """Delivers what the links let through. All else stays in the past, from where an echo can bring it.
+
+        should_stop: is asked before each message. Returns whether it has said so.
+        """
+        queue, deliver, draw = self._cluster.queue, self._cluster.deliver, self._random.random
+        for _ in range(MAX_PER_MOMENT):
+            if should_stop is not None and should_stop():
+                return True
+            if not queue:
+                break
+            letter = self._take_any() if self._is_shuffled else queue.popleft()
+            loss = 0.8 if letter[2] == self._lost_kind else self._loss
+            if letter[1] not in self.hearers[letter[0]] or (loss and draw() < loss):
+                if self._holds and len(self.held) < MAX_HELD:
+                    self.held += (letter,)
+                continue
+            deliver(letter)
+            if self._double_count and letter[1] == self._doubling_board:
+                self._double_count -= 1
+                deliver(letter)
+            elif letter[2] == self._doubled_kind and draw() < 0.7:
+                deliver(letter)
+        if len(queue) > MAX_QUEUE:
+            raise SuspicionError(STORM)
+        if queue and "hold" not in self.allowed:
+            raise BadLuckError
+        return False
+
+    def _take_any(self) -> Letter:
+        queue = self._cluster.queue
+        letter = queue[int(self._random.random() * len(queue))]
+        if "hold" not in self.allowed:  # links take turns, but each keeps its order
+            letter = next(other for other in queue if other[:2] == letter[:2])
+        queue.remove(letter)
+        return letter
+
+    def echo(self, board: int, count: int = 0) -> None:
+        """Old messages reach a board, lost or not: the last `count`, or else a random stretch, often of one kind."""
+        random, past = self._random, self._cluster.past[board]
+        if past and not count and random.random() < 0.5:
+            kind = random.choice(sorted({letter[2] for letter in past}))
+            past = [letter for letter in past if letter[2] == kind]
+        is_latest = count or not past or random.random() < 0.3
+        count = count or random.choice((1, 4, 16, 48))
+        start = max(0, len(past) - count if is_latest else random.randrange(1 - count, len(past)))
+        # Heartbeats differ only in their headers, so one of each content is enough.
+        for letter in {read_content(letter): letter for letter in past[start : start + count]}.values():
+            self._cluster.deliver(letter)
+
+
+@lru_cache(4096)
+def read_content(letter: Letter) -> object:
+    """Its sender, its kind and its encoded fields. The header is a byte, and then six integers of CBOR."""
+    data, end = letter[3], 1
+    for _ in range(HEADER_FIELDS):
+        end += 1 if data[end] < 24 else 1 + (1 << (data[end] - 24))
+    return letter[0], letter[2], data[end:]

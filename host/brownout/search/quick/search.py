@@ -1,0 +1,150 @@
+"""Runs the quick loop for one seed, and lets the ordinary simulator judge what it suspects.
+
+Its effort is counted in steps of the boards, so that a seed finds the same on every machine. Must not write anything.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, redirect_stdout
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
+from random import Random
+
+from ...config.campaign.file import Campaign
+from ...config.campaign.planner import plan
+from ...config.rig.file import Rig
+from ...history.finding_kinds import FindingKind
+from ...history.types import Verdict
+from ...labs.simulated.quick_codec import use_quick_codec
+from ...labs.simulated.runs import Simulated, simulate
+from ...labs.simulated.watchdog import interrupt_endless_loops
+from ...shrinking.causes import shorten_steps
+from ...shrinking.trials import BUILT_IN_CHECKS
+from ..adversary.setting import with_few_boards, with_short_times
+from ..assumptions import list_excluded_kinds
+from ..custom_protocols import list_waits_ms
+from .cluster import BadLuckError, LeanCluster, Setting, SuspicionError
+from .endings import Suspect
+from .rollouts import Rollouts
+from .shortening import Shortener
+from .steps import write_campaign
+
+BOARD_COUNTS = ((3, 5), (3, 5), (3, 5), (3, 4))  # a seed takes one of these pairs
+SEEDS_PER_COUNT = 3  # of the boards' random numbers
+LOW_LIMITS_SHARE = 0.75  # of the seeds that vary the settings
+USUAL_TIMEOUT_MS = 200  # for code that shows no waits
+STEPS_PER_CALL = 4  # a call of the ordinary simulator takes as long as so many steps of the quick loop
+MAX_REFUTATIONS = 3  # of one rule; then the quick loop evidently cannot judge it
+LEFT_OUT_FACTOR = 3  # if it has to leave a check out, it gets so much less time
+
+
+@dataclass
+class Find:
+    """campaign: that of a violation, with its run. shorten: returns a shorter one, which takes some seconds.
+
+    left_out: the checks that the quick loop could not make, each with its reason.
+    """
+
+    campaign: Campaign | None = None
+    simulated: Simulated | None = None
+    shorten: Callable[[], Campaign] | None = None
+    left_out: dict[str, str] = field(default_factory=dict)
+
+
+def find_obstacle(campaign: Campaign) -> str:
+    """Why the quick loop cannot search the campaign's protocol; empty if it can."""
+    if campaign.workload.operations or campaign.workload.loads:
+        return "the campaign lists its requests"
+    return "the campaign has [sites]" if campaign.sites is not None else ""
+
+
+class QuickSearch:
+    """varies_settings: it draws options and timing as the adversary does. is_genuine: may reject a violation."""
+
+    def __init__(
+        self,
+        campaign: Campaign,
+        rig: Rig,
+        seed: int,
+        *,
+        varies_settings: bool = False,
+        is_genuine: Callable[[Campaign, Simulated], bool] = lambda _campaign, _simulated: True,
+    ) -> None:
+        self._rig, self._seed, self._is_genuine = rig, seed, is_genuine
+        random = Random(f"quick {campaign.name}:{seed}")
+        calm = replace(campaign, faults=(), waits=(), nemesis=None, churn=None, steps=(), leading=None, as_written=None)
+        calm = replace(calm, cut_off_kinds=(), left_out=(), checks=replace(campaign.checks, operations_at_least=0))
+        if varies_settings:
+            calm, _timeout_ms = with_short_times(calm, random.random() < LOW_LIMITS_SHARE, random)
+        settings = [
+            Setting(with_few_boards(calm, [count], random), rig, calm.timing.get("seed", random.randrange(1 << 30)))
+            for count in random.choice(BOARD_COUNTS) * SEEDS_PER_COUNT
+        ]
+        waits_ms = list_waits_ms(campaign, calm.options)[:3] or [USUAL_TIMEOUT_MS]
+        timeouts_ms = [max(2 * settings[0].configs[0].tick_ms, wait_ms) for wait_ms in waits_ms]
+        self.cluster, self._timeout_ms = LeanCluster(calm), timeouts_ms[0]
+        self._make_rollouts = partial(Rollouts, self.cluster, settings, timeouts_ms, random)
+
+    @cached_property
+    def rollouts(self) -> Rollouts:
+        return self._make_rollouts()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Boards may run only inside this block. What they print in thousands of rollouts is of no use."""
+        with use_quick_codec(), interrupt_endless_loops(self.cluster), redirect_stdout(None):
+            yield
+
+    def run(self, step_count: int) -> Find:
+        suspect_counts, refuted_counts = Counter[str](), Counter[str]()
+        with self.running():
+            try:
+                left_out = self.rollouts.rules.left_out
+            except SuspicionError:  # the boards do not start, as any ordinary run shows
+                return Find()
+            while self.cluster.executed_call_count * (LEFT_OUT_FACTOR if left_out else 1) < step_count:
+                if (suspect := self.find_suspect()) is None:
+                    continue
+                # False alarms must not take all the time.
+                suspect_counts[suspect.rule] += 1
+                if suspect_counts[suspect.rule] < 4 ** refuted_counts[suspect.rule]:
+                    continue
+                if (find := self._confirm(suspect)) is not None:
+                    return replace(find, shorten=partial(self._shorten, suspect, find))
+                refuted_counts[suspect.rule] += 1
+        reason = "the ordinary simulator does not confirm what it suspects"
+        return Find(left_out={rule: reason for rule, n in refuted_counts.items() if n >= MAX_REFUTATIONS} | left_out)
+
+    def find_suspect(self) -> Suspect | None:
+        """Makes one rollout."""
+        try:
+            self.rollouts.roll_out()
+        except SuspicionError as error:
+            return Suspect.of(error, self.cluster)
+        except BadLuckError:
+            pass
+        return None
+
+    def _confirm(self, suspect: Suspect) -> Find | None:
+        campaign = write_campaign(self.cluster, suspect)
+        simulated = simulate(plan(campaign, self._rig, self._seed), self._rig, traced=False)
+        self.cluster.executed_call_count += STEPS_PER_CALL * simulated.calls
+        failed = [check for check in simulated.found if check.verdict is Verdict.INVALID]
+        if campaign.checker in self.rollouts.rules.left_out:  # the steps may mislead the user's check there too
+            failed = [check for check in failed if check.name in BUILT_IN_CHECKS or check.name == "crashes"]
+        if not suspect.is_stall:  # a missed deadline counts only if it has recurred with other random numbers
+            failed = [check for check in failed if check.kind not in (FindingKind.LATE, FindingKind.REFUSAL)]
+        return Find(campaign, simulated) if failed and self._is_genuine(campaign, simulated) else None
+
+    def _shorten(self, suspect: Suspect, find: Find) -> Campaign:
+        assert find.campaign is not None and find.simulated is not None
+        if any(crash.get("is_hang") for crash in find.simulated.history.manifest.get("crashes", ())):
+            return find.campaign
+        # To leave a delivery out is to lose that message. Only the ordinary shrinker can let it arrive by itself.
+        if not list_excluded_kinds(find.campaign).isdisjoint(("drop", "split", "hold", "duplicate")):
+            return shorten_steps(find.campaign, self._rig, self._seed, find.simulated.found)
+        with self.running():
+            finds = map(self._confirm, Shortener(self.rollouts, suspect, 3 * self._timeout_ms).run())
+            return next(filter(None, finds), find).campaign or find.campaign
