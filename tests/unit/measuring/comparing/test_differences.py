@@ -11,7 +11,6 @@ from brownout.config.campaign.recorded_tables import TABLES_KEY, find_default, f
 from brownout.config.campaign.settings import apply_settings, format_setting_value
 from brownout.errors import RigError, UsageError
 from brownout.measuring.comparing.run_setups import Setup, list_differences
-from brownout.search.sweep import runs as study_runs
 from brownout.util.toml_reader import TomlTable, parse_toml
 from cli_runner import run_in_process
 
@@ -135,7 +134,7 @@ def test_studies_whose_runs_all_failed_name_the_cause(folder, monkeypatch):
     def fail(*_arguments):
         raise RigError("board b1 does not boot")
 
-    monkeypatch.setattr(study_runs, "simulate_and_count", fail)
+    monkeypatch.setattr("brownout.search.sweep.runs.simulate_and_count", fail)
     for name in ("failed-a", "failed-b"):
         run_in_process("sweep", "keys.toml", "--seeds", "1-2", "--jobs", "1", "--out", name, folder=folder)
     result = run_in_process("compare", "failed-a", "failed-b", folder=folder)
