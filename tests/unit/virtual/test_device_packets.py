@@ -21,7 +21,10 @@ def test_scanner_finds_packets_in_any_chunks(shapes, chunk_sizes):
     for size in [*chunk_sizes, len(stream)]:
         scanned += scanner.feed(stream[:size])
         stream = stream[size:]
-    assert scanned == [(first_byte, body[: packets.MAX_BODY_BYTES]) for first_byte, body in sent]
+    read_whole = (packets.SUBSCRIBE, packets.UNSUBSCRIBE)
+    assert scanned == [
+        (head, body if head >> 4 in read_whole else body[: packets.MAX_BODY_BYTES]) for head, body in sent
+    ]
 
 
 @pytest.mark.parametrize(
