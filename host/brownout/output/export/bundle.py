@@ -19,6 +19,7 @@ from typing import Any
 
 from markupsafe import escape
 
+from ...config.campaign.recorded_tables import TABLES_KEY
 from ...errors import UsageError
 from ...execution.recording.rerun_command import CAMPAIGN_COPY
 from ...history import integrity
@@ -26,6 +27,7 @@ from ...history.checkpoint import RESUME_FOLDER
 from ...history.documents import read_manifest, read_plan
 from ...history.failed_test import FAILED_TEST
 from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_FOLDER, VERDICT
+from ...history.runs import SET_KEY
 from ...history.stand_ins import TABLE_FILE
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...history.upgrade import RECORDED_RIG_FILE_KEY
@@ -107,6 +109,8 @@ def _iter_files(folder: Path, project: BundledProject, original: Path) -> Iterat
         name, data = path.relative_to(folder).as_posix(), path.read_bytes()
         if name in (PLAN, MANIFEST) and project.is_withheld and "under_test" in (document := json.loads(data)):
             document["under_test"] |= {"files": {}, "board_files": {}}
+            for key in (TABLES_KEY, SET_KEY):  # these repeat the campaign, which is withheld too
+                document.pop(key, None)
             data = json.dumps(document, indent=1).encode()
         if name in FILES_WITH_PATHS or path.suffix == ".log":
             data = folder_pattern.sub(b"", data)
