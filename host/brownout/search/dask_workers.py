@@ -34,7 +34,10 @@ _ended_clients: set[str] = set()  # on a worker
 
 
 class DaskWorkers:
-    """inputs: the campaigns that the tasks simulate, each with its rig."""
+    """The workers of a Dask cluster.
+
+    inputs: the campaigns that the tasks simulate, each with its rig.
+    """
 
     def __init__(self, job: Job, address: str, inputs: Iterable[tuple[Campaign, Rig]]) -> None:
         try:

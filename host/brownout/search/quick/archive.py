@@ -20,7 +20,10 @@ Moment = TypeVar("Moment")
 
 @dataclass(slots=True)
 class Cell(Generic[Moment]):
-    """hit_count: the rollouts that have reached it. moments: a sample of those, each with the length of its history."""
+    """One sort of step.
+
+    hit_count: the rollouts that have reached it. moments: a sample of those, each with the length of its history.
+    """
 
     hit_count: int = 0
     pick_count: int = 0

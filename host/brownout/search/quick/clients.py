@@ -30,8 +30,9 @@ class Request(NamedTuple):
 
 
 class Clients:
-    """operations: all so far; one that has ended does not change any more.
+    """All clients of one run, with their operations.
 
+    operations: all so far; one that has ended does not change any more.
     latest: by client, the index of its last operation, and the values that it has seen. waiting: those still to end.
     """
 

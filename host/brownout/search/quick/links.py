@@ -19,8 +19,9 @@ WHOLE_PAST = 300  # messages
 
 
 class Links:
-    """hearers: by board, those that get its messages. held: what has been kept back until the links change.
+    """The links between the boards of a lean cluster.
 
+    hearers: by board, those that get its messages. held: what has been kept back until the links change.
     allowed: the kinds of fault that the campaign does not exclude.
     """
 

@@ -32,7 +32,10 @@ def _add_up_tuple(value: Any) -> int:
 
 
 class Relations:
-    """peaks: by board, the highest value that each measure has had."""
+    """The comparison of the boards' measures during a rollout.
+
+    peaks: by board, the highest value that each measure has had.
+    """
 
     def __init__(self, cluster: LeanCluster) -> None:
         self._cluster = cluster

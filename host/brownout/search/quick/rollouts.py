@@ -48,7 +48,10 @@ class Moment:
 
 
 class Rollouts:
-    """settings: from which a fresh cluster draws one. timeouts_ms: the same for the pace of each rollout."""
+    """The maker of rollouts, with its archives.
+
+    settings: from which a fresh cluster draws one. timeouts_ms: the same for the pace of each rollout.
+    """
 
     def __init__(
         self, cluster: LeanCluster, settings: Sequence[Setting], timeouts_ms: Sequence[int], random: Random

@@ -31,7 +31,10 @@ class RunWithoutFaults:
 
 
 class QuickRules:
-    """left_out: the checks that cannot run here, each with its reason."""
+    """The checks that apply to a lean cluster.
+
+    left_out: the checks that cannot run here, each with its reason.
+    """
 
     def __init__(self, cluster: LeanCluster) -> None:
         self._cluster = cluster

@@ -42,8 +42,9 @@ LEFT_OUT_FACTOR = 3  # if it has to leave a check out, it gets so much less time
 
 @dataclass
 class Find:
-    """campaign: that of a violation, with its run. shorten: returns a shorter one, which takes some seconds.
+    """The result of a search.
 
+    campaign: that of a violation, with its run. shorten: returns a shorter one, which takes some seconds.
     left_out: the checks that the quick loop could not make, each with its reason.
     """
 
@@ -61,7 +62,10 @@ def find_obstacle(campaign: Campaign) -> str:
 
 
 class QuickSearch:
-    """varies_settings: it draws options and timing as the adversary does. is_genuine: may reject a violation."""
+    """One seed's quick loop.
+
+    varies_settings: it draws options and timing as the adversary does. is_genuine: may reject a violation.
+    """
 
     def __init__(
         self,

@@ -29,7 +29,10 @@ class Entry(NamedTuple):
 
 
 class Shortener:
-    """found: ever shorter suspects. patience_ms: how long a trial waits for a board to send a message."""
+    """The search for a shorter run that breaks the same rule.
+
+    found: ever shorter suspects. patience_ms: how long a trial waits for a board to send a message.
+    """
 
     def __init__(self, rollouts: Rollouts, suspect: Suspect, patience_ms: float) -> None:
         self._cluster, self._ending, self._patience_ms = rollouts.cluster, rollouts.ending, patience_ms

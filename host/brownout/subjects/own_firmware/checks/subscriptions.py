@@ -49,8 +49,9 @@ def _rate_as_renamed(old: str, new: str, *, has_restarted: bool) -> float:
 
 @dataclass
 class ExpectedSubscription:
-    """delay_ns: the longest time that the board took from a login to make it.
+    """A subscription that the board has to renew.
 
+    delay_ns: the longest time that the board took from a login to make it.
     is_from_startup: the board has made it soon after a boot. has_restarted: since it last made it.
     """
 
