@@ -13,11 +13,13 @@ Everything else is shown only. A command that is quoted in a sentence has to exi
 
 from __future__ import annotations
 
+import json
 import re
 import shlex
 import shutil
 import subprocess
 import sys
+import tomllib
 from dataclasses import fields
 from itertools import groupby
 from pathlib import Path
@@ -154,6 +156,13 @@ def test_markdown_tables_are_well_formed(page: Path) -> None:
                 line for line, bar_count in zip(table, bar_counts, strict=True) if bar_count != bar_counts[0]
             ]
             assert not broken_rows, f"{page_name(page)}: {broken_rows[0]}"
+
+
+def test_changelog_has_version_of_package_and_firmware() -> None:
+    version = tomllib.loads(read_page(ROOT / "pyproject.toml"))["project"]["version"].partition(".dev")[0]
+    assert json.loads(read_page(ROOT / "firmware" / "package.json"))["version"] == version
+    newest = re.findall(r"^## \[(.*)\]", read_page(ROOT / "CHANGELOG.md"), re.MULTILINE)[0]
+    assert newest in (version, "Unreleased")
 
 
 # Commands.
