@@ -4,6 +4,7 @@
     python tools/pictures.py --night RUN        only the charts of a night, from the folder of a finished run
     python tools/pictures.py --demo             only the demo's pictures, and its screen in the README
     python tools/pictures.py --story            only the counterexample of the first tutorial; needs no Chromium
+    python tools/pictures.py --tutorial         only the tutorial's tables of studies, and their charts; likewise
 
 It needs Chromium and a quiet machine, and about ten minutes. With --runs, the runs are kept there and used again, which
 helps when only a page's style changes. It fails if a run does not end with the verdict that its picture is to show.
@@ -22,12 +23,11 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
-from brownout.output.report import study, study_tables
+from brownout.output.report import study_tables
 from brownout.util import resources
 from reference import DOCS
 
@@ -41,6 +41,7 @@ TUTORIAL_STUDIES = {  # picture -> the options with which it sweeps the tutorial
     "fan-out": "--set campaign.voters=4,8,16 --set timing.gossip_fanout=1,2,3",
     "two-rigs": "--set campaign.voters=4,8,16 --set timing.gossip_fanout=1 --rig sim --rig virtual --seeds 1-6",
 }
+TABULATED_STUDIES = ("fan-out", "catch-up-by-fault")  # the tutorial quotes their tables beside their charts
 BROWNOUT = (sys.executable, "-m", "brownout")
 PAGE_WIDTH, PIXELS_PER_POINT, WEBP_QUALITY = 900, 1.5, 65
 MARGIN, MAX_HEIGHT = 8, 900
@@ -174,24 +175,29 @@ def write_story_to_tutorial(folder: Path) -> None:
     page.write_text(STORY_SECTION.sub(lambda match: f"{match[1]}```text\n{story}```\n{match[2]}", text), "utf-8")
 
 
-def run_study_once(folder: Path, *args: str) -> dict[str, Any]:
-    if not (folder / "study.json").exists():
-        subprocess.run([*BROWNOUT, "sweep", *args, "--out", folder], check=True)
-    return json.loads((folder / "study.json").read_text(encoding="utf-8"))
+def replace_table(page: Path, output: str) -> None:
+    """Puts the table with which a study's output begins in place of the page's table with the same title."""
+    table = output.partition("\n\n")[0] + "\n"
+    title = re.escape(table.partition("\n")[0])
+    text, count = re.subn(rf"(?m)^{title}\n(?:[^`\n].*\n)+", lambda _match: table, page.read_text(encoding="utf-8"))
+    if count != 1:
+        sys.exit(f"{page.name} has {count} tables with the title of this one:\n{table}")
+    page.write_text(text, encoding="utf-8")
 
 
-def write_studies(runs_folder: Path) -> None:
-    """Saves the first chart of each study."""
-    campaign = runs_folder / "gossip.toml"
-    tutorial = (DOCS / "tutorials/measure-convergence.md").read_text(encoding="utf-8")
-    campaign.write_text(tutorial.partition("file=gossip.toml\n")[2].partition("```")[0], encoding="utf-8")
-    studies = {name: [name] for name in resources.bundled_studies()}
-    studies |= {name: [str(campaign), *options.split()] for name, options in TUTORIAL_STUDIES.items()}
-    for name, args in studies.items():
-        summary = run_study_once(runs_folder / name, *args)
-        metrics = study_tables.list_answer_metrics(summary)
-        study.write_study_report(summary, runs_folder / name)
-        shutil.copy(runs_folder / name / "charts" / f"{metrics[0]}.svg", PICTURES_FOLDER / f"{name}.svg")
+def write_studies(runs_folder: Path, names: Iterable[str]) -> None:
+    """Saves the first chart of each study, and its table if the tutorial has that, both from one `sweep`."""
+    campaign, tutorial = runs_folder / "gossip.toml", DOCS / "tutorials/measure-convergence.md"
+    campaign_text = tutorial.read_text(encoding="utf-8").partition("file=gossip.toml\n")[2].partition("```")[0]
+    campaign.write_text(campaign_text, encoding="utf-8")
+    for name in names:
+        folder = runs_folder / name
+        args = [str(campaign), *TUTORIAL_STUDIES[name].split()] if name in TUTORIAL_STUDIES else [name]
+        output = subprocess.check_output([*BROWNOUT, "sweep", *args, "--out", folder], encoding="utf-8")
+        if name in TABULATED_STUDIES:
+            replace_table(tutorial, output)
+        metrics = study_tables.list_answer_metrics(json.loads((folder / "study.json").read_text(encoding="utf-8")))
+        shutil.copy(folder / "charts" / f"{metrics[0]}.svg", PICTURES_FOLDER / f"{name}.svg")
     partition_chart = runs_folder / "catch-up-by-fault" / "charts" / "store_catch_up_after_split_ms.svg"
     shutil.copy(partition_chart, PICTURES_FOLDER / "catch-up-after-partition.svg")
 
@@ -231,7 +237,7 @@ def take_pictures(runs_folder: Path, profile: Path) -> None:
     raft_report = run_raft_with_bug(runs_folder / "raft")
     search_report = search_one_sector_program(runs_folder / "search")
     PICTURES_FOLDER.mkdir(exist_ok=True)
-    write_studies(runs_folder)
+    write_studies(runs_folder, [*resources.bundled_studies(), *TUTORIAL_STUDIES])
     with Browser(profile) as browser:
         prepare_window(browser)
         browser.open(raft_report.as_uri())
@@ -246,10 +252,13 @@ def main() -> None:
     parser.add_argument("--night", type=Path, help="take only the picture of a night, from this run's folder")
     parser.add_argument("--story", action="store_true", help="write only the first tutorial's counterexample")
     parser.add_argument("--demo", action="store_true", help="take only the demo's pictures, and quote its screen")
+    parser.add_argument("--tutorial", action="store_true", help="write only the tutorial's studies: tables and charts")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         if options.story:
             write_story_to_tutorial(Path(folder) / "story")
+        elif options.tutorial:
+            write_studies((options.runs or Path(folder)).resolve(), TABULATED_STUDIES)
         elif options.demo:
             take_pictures_of_demo((options.runs or Path(folder)).resolve(), Path(folder) / "browser")
         elif options.night:

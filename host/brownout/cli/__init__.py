@@ -25,7 +25,13 @@ from ..errors import CannotStartError, RigError, TerminationInterrupt, UsageErro
 from .common import RIG_ADVICE_META_KEY
 from .exit_codes import EXIT_INTERRUPTED, EXIT_RIG_FAILURE, EXIT_USAGE
 from .firmware import FirmwareRestartError
-from .help import add_examples, handle_guessed_command, keep_only_likely_suggestion, write_command_sections
+from .help import (
+    add_examples,
+    handle_guessed_command,
+    keep_only_likely_suggestion,
+    list_options_if_none_is_likely,
+    write_command_sections,
+)
 from .interrupts import keep_interrupts
 from .linux_only import guard_linux_commands
 from .printing import echo_line
@@ -190,7 +196,8 @@ def _run_command_for_exit_code(arguments: Sequence[str] | None) -> int:
         keep_only_likely_suggestion(error)
         message = io.StringIO()
         error.show(message)
-        echo_line(message.getvalue() + _multiple_runs_hint(error.message), err=True, end="")
+        hints = list_options_if_none_is_likely(error) + _multiple_runs_hint(error.message)
+        echo_line(message.getvalue() + hints, err=True, end="")
         return EXIT_USAGE
     except UsageError as error:
         _print_error(f"error: {error}")

@@ -174,6 +174,7 @@ def _explain_unknown(document: VerdictDocument, layout: Layout) -> list[Line]:
 def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout) -> list[Line]:
     """`later, agreement failed too; 13 other checks hold`."""
     from ..history.types import NOT_TESTED, check_status
+    from ..output.check_topics import describe_checks
 
     names: dict[str, list[str]] = {"valid": [], "unknown": [], NOT_TESTED: []}
     for check in document["checks"]:
@@ -187,9 +188,8 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
         are_counted = story is not None or len(names[NOT_TESTED]) > MAX_IDLE_CHECKS_NAMED
         if are_counted:
             parts.append(f"{len(names[NOT_TESTED])} had nothing to test")
-        else:  # A check may share its name with a metric, so the line says which of the two it means.
-            noun = "check" if len(names[NOT_TESTED]) == 1 else "checks"
-            parts.append(f"not tested: the {noun} {join_names(names[NOT_TESTED])}")
+        else:
+            parts.append(f"not tested: {describe_checks(names[NOT_TESTED])}")
     if count := document.get("metrics", {}).get("anomalies", {}).get("count"):
         parts.append(format_count(count, "anomaly", "anomalies"))
     if count := sum(check.get("metrics", {}).get("lost_frames", 0) for check in document["checks"]):
@@ -277,15 +277,26 @@ def _describe_figures(document: VerdictDocument, layout: Layout, is_folded: bool
     if convergence.has_many_faults(metrics["faults"]):
         lines += _summarise_faults(metrics["faults"], layout, has_room=not is_folded)
     else:
-        columns = convergence.MAIN_COLUMNS if is_folded else convergence.TERMINAL_COLUMNS
-        table = convergence.fault_table(metrics["faults"], columns)
-        header, rows = convergence.drop_gaps_between_requests(table)
-        lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
+        lines += _tabulate_faults(metrics["faults"], layout, with_details=not is_folded)
     if reason := recovery_text.explain_untested_recovery(metrics["faults"]):
-        lines += layout.wrap("recovery   ", f"not tested: {reason}", "yellow")
+        lines += layout.wrap("recovery   ", f"not measured: {reason}", "yellow")
     texts = [text for text, _style in lines]
-    for note in filter(None, [*convergence.explain_columns(texts), convergence.explain_marks(texts)]):
+    for note in filter(None, [*convergence.explain_cells(texts), convergence.explain_marks(texts)]):
         lines += layout.wrap("", note, "dim")
+    return lines
+
+
+def _tabulate_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, with_details: bool) -> list[Line]:
+    """A row for each fault, or for the slowest of many. The details get a second table, so that neither is too wide."""
+    from ..output.report import convergence
+
+    lines: list[Line] = []
+    details = [convergence.DETAIL_COLUMNS] if with_details else []
+    for columns in (convergence.MAIN_COLUMNS, *details):
+        header, rows = convergence.fault_table(faults, columns)
+        shown_rows = rows[:MAX_FAULTS_SHOWN] if convergence.has_many_faults(faults) else rows
+        header, rows = convergence.drop_gaps_between_requests(convergence.Table(header, shown_rows))
+        lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
     return lines
 
 
@@ -301,12 +312,9 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, has_r
         lines += layout.wrap("slowest    ", recovery_text.describe_case(row, "{:.0f} s".format))
     for remark in remarks.list_remarks(faults, "{:.0f} s".format):
         lines += layout.wrap("observed   ", remark, "yellow")
-    header, fault_rows = convergence.fault_table(faults, convergence.TERMINAL_COLUMNS)
-    slowest = convergence.Table(header, fault_rows[:MAX_FAULTS_SHOWN])
-    header, slowest_rows = convergence.drop_gaps_between_requests(slowest)
-    if has_room and slowest_rows:
-        lines += [(line, "") for line in _fit_table([header, *slowest_rows], layout.width)]
-        omitted_text = format_count(len(fault_rows) - MAX_FAULTS_SHOWN, "more is", "more are")
+    if has_room and (slowest_lines := _tabulate_faults(faults, layout, with_details=True)):
+        lines += slowest_lines
+        omitted_text = format_count(len(faults) - MAX_FAULTS_SHOWN, "more is", "more are")
         lines += layout.wrap("", f"these are the slowest faults; {omitted_text} in faults.csv, beside the report")
     elif len(shown_rows) < len(rows):
         lines += layout.wrap("", f"the report has {format_count(len(rows) - len(shown_rows), 'more kind')} of fault")
@@ -316,18 +324,15 @@ def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, has_r
 def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
     """Leaves out the last columns until the table fits; the report has them all.
 
-    Those of the parts of a user's protocol, and the recovery that they have pushed out, go into a further table.
+    Those of the parts of a user's protocol go into a further table.
     """
-    from ..measuring.metrics.fault_summary import RECOVERY, is_part_figure
+    from ..measuring.metrics.fault_summary import is_part_figure
 
     header, count = rows[0], len(rows[0])
     while width is not None and count > 2 and max(map(len, align_columns([row[:count] for row in rows]))) > width:
         count -= 1
     lines = align_columns([row[:count] for row in rows])
-    places = [
-        place for place in range(count, len(header)) if is_part_figure(header[place]) or header[place] == RECOVERY
-    ]
-    if places and any(map(is_part_figure, header)):
+    if places := [place for place in range(count, len(header)) if is_part_figure(header[place])]:
         lines += _fit_table([[row[0], *(row[place] for place in places)] for row in rows], width)
     return lines
 
@@ -375,6 +380,7 @@ def _describe_check(check: CheckDocument, document: VerdictDocument, story: Stor
 def _print_each_check(document: VerdictDocument, story: Story | None) -> None:
     """A line for each check and each anomaly. An unknown check has its evidence; a violation's is in the story."""
     from ..history.types import NOT_TESTED, check_status
+    from ..output.check_topics import LABEL_BY_CHECK
     from ..output.report.evidence import format_evidence_line
 
     console = rich_console()
@@ -383,8 +389,8 @@ def _print_each_check(document: VerdictDocument, story: Story | None) -> None:
         console.print(styled_text(f"{status:10}", style), console.wrap_with_hanging_indent(f"{name:16} {text}", 11, 28))
 
     for check in sorted(document["checks"], key=lambda check: check_status(check) == NOT_TESTED):
-        status = check_status(check)
-        print_row(status, VERDICT_COLOURS.get(status, "dim"), check["name"], _describe_check(check, document, story))
+        status, label = check_status(check), LABEL_BY_CHECK.get(check["name"], check["name"])
+        print_row(status, VERDICT_COLOURS.get(status, "dim"), label, _describe_check(check, document, story))
         evidence = check["evidence"] if status == "unknown" else []
         for entry in evidence[:MAX_EVIDENCE_LINES]:
             console.print(f"           {console.wrap_with_hanging_indent(format_evidence_line(entry), 11, 13)}")

@@ -162,3 +162,11 @@ def keep_only_likely_suggestion(error: click.ClickException) -> None:
     if typed and (possibilities := getattr(error, "possibilities", None)):
         intended = find_intended_name(typed, possibilities)
         vars(error)["possibilities"] = [intended] if intended else None
+
+
+def list_options_if_none_is_likely(error: click.ClickException) -> str:
+    """For an unknown option that is no misspelling, a line with those that the command has. Otherwise empty."""
+    if not isinstance(error, click.NoSuchOption) or error.possibilities or error.ctx is None:
+        return ""
+    options = [one for one in error.ctx.command.params if isinstance(one, click.Option) and not one.hidden]
+    return f"The command has {', '.join(max(one.opts, key=len) for one in options)}.\n" if options else ""

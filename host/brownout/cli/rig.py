@@ -175,8 +175,9 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     lines, outlet_width = [], max((len(finding.outlet) for finding in findings), default=0)
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
-        times_text += f", boot {finding.boot_ms / 1000:.1f} s" if finding.off_ms and finding.boot_ms else ""
-        times_text += f", acts {finding.late_ms / 1000:.1f} s after its answer" if finding.late_ms else ""
+        if finding.off_ms and finding.boot_ms:  # This is not a run's `boot`, which also loads the protocols.
+            times_text += f", board responds after {finding.boot_ms / 1000:.1f} s"
+        times_text += f", switch acts {finding.late_ms / 1000:.1f} s after its answer" if finding.late_ms else ""
         lines.append(
             f"{finding.board:12} {finding.outlet:{outlet_width}} {finding.verdict:8} {times_text} {finding.detail}"
         )

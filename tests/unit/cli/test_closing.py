@@ -12,7 +12,8 @@ from brownout.cli.closing import print_verdict
 from brownout.cli.outage_table import print_outage_table
 from brownout.cli.progress import fit_line
 from brownout.cli.screen import Layout
-from brownout.output.report.convergence import explain_marks
+from brownout.output.check_topics import TOPIC_BY_CHECK
+from brownout.output.report.convergence import NO_VALUE, explain_marks
 from brownout.output.story import read_story
 from brownout.subjects.own_firmware.checks.kind_results import KindResult
 from cli_runner import run_brownout
@@ -137,6 +138,32 @@ def test_news_line_keeps_each_figure_in_one_piece(width: int) -> None:
     lines = fit_line("   ".join(columns), width).split("\n")
     assert len(lines) > 1 and max(map(len, lines)) <= width
     assert [column for line in lines for column in line.strip().split("  ")] == columns
+
+
+@pytest.mark.rest
+@pytest.mark.parametrize(("campaign", "cells"), [("demo", set()), ("split-brain", {"under load", "nobody behind"})])
+def test_piped_tables_are_narrow_and_explain_each_word(tmp_path: Path, campaign: str, cells: set[str]) -> None:
+    lines = run_brownout("run", campaign, "--rig", "sim", "--seed", "1", folder=tmp_path, code=0).stdout.splitlines()
+    table_lines = [line for line in lines if re.match(r"fault  |f\d+ \w+( again)?  ", line)]
+    words = {cell for line in table_lines for cell in re.split(" {2,}", line)[1:] if not re.search(r"\d", cell)}
+    assert {"recovery", *cells} <= words and max(map(len, table_lines)) <= 100
+    assert words - {NO_VALUE} <= {line.partition(": ")[0] for line in lines}
+    check_labels = {line[11:27].strip() for line in lines if line.startswith(("valid ", "not tested "))}
+    assert "journal recovery" in check_labels and check_labels.isdisjoint(words)
+
+
+def test_each_documented_check_has_plain_words() -> None:
+    page = (Path(__file__).parents[3] / "docs" / "concepts" / "verdicts.md").read_text(encoding="utf-8")
+    names = re.findall(r"^\| `(\w+)` \|", page.partition("<!-- /checks -->")[0], re.MULTILINE)
+    assert len(names) > 20 and set(names) <= set(TOPIC_BY_CHECK)
+
+
+def test_unknown_option_gets_a_suggestion_or_all_options(tmp_path: Path) -> None:
+    unlike, misspelt = (
+        run_brownout("export", name, "csv", folder=tmp_path, code=2).stderr for name in ("--as", "--fromat")
+    )
+    assert "--format" in unlike and "--out" in unlike
+    assert "--format" in misspelt and "--out" not in misspelt
 
 
 def test_only_marks_that_occur_are_explained() -> None:

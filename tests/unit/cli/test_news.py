@@ -27,7 +27,7 @@ def test_valid_so_far_ends_with_the_chance_of_a_valid_run(tmp_path):
     ):
         printer.show(lines.append, load_campaign("soak"), 1, {"at_s": at_s, "folder": str(tmp_path / "run"), **news})
     printer.wait_for_notification()
-    assert lines[0].endswith("valid so far (not yet checked: liveness, check_mine.py)")
+    assert lines[0].endswith("valid so far (checked at the end: service after the last fault, check_mine.py)")
     assert lines[2].endswith("not judged")
     assert lines[3] == "02:14:09  b5 has gone"
     assert lines[5].endswith("UNKNOWN at best")
@@ -57,5 +57,5 @@ def test_checks_that_wait_for_the_end_are_named_once(tmp_path):
     printer, lines = NewsPrinter(None, as_json=False), []
     for at_s in range(3):
         printer.show(lines.append, load_campaign("soak"), 1, FAULT | {"at_s": at_s, "waiting_checks": ["liveness"]})
-    assert ["liveness" in line for line in lines] == [True, False, False]
+    assert ["checked at the end" in line for line in lines] == [True, False, False]
     assert all("valid so far" in line for line in lines)

@@ -21,7 +21,7 @@ import subprocess
 import sys
 import tomllib
 from dataclasses import fields
-from itertools import groupby
+from itertools import combinations, groupby
 from pathlib import Path
 
 import click
@@ -165,6 +165,14 @@ def test_changelog_has_version_of_package_and_firmware() -> None:
     assert newest in (version, "Unreleased")
 
 
+@pytest.mark.parametrize("page", PAGES, ids=page_name)
+def test_no_page_repeats_a_long_example(page: Path) -> None:
+    """A block that was pasted over another one still loads or parses, so the other tests pass it."""
+    blocks = [block for language in ("toml", "python") for _tag, block in code_blocks(page, language)]
+    examples = [{line.partition("#")[0].strip() for line in block.splitlines()} for block in blocks]
+    assert [first & second for first, second in combinations(examples, 2) if len(first & second) > 20] == []
+
+
 # Commands.
 
 
@@ -202,6 +210,25 @@ def assert_cli_accepts(args: list[str], *, allow_incomplete: bool = False) -> No
         assert "does not exist" in message or (allow_incomplete and "requires an argument" in message), (
             f"{args}: {message}"
         )
+
+
+def list_commands(group: click.Group) -> list[str]:
+    """Such as `run` and `rig lock`."""
+    names = []
+    for name, command in group.commands.items():
+        if isinstance(command, click.Group):
+            names += [f"{name} {subcommand}" for subcommand in list_commands(command)]
+        elif not command.hidden:
+            names.append(name)
+    return names
+
+
+def test_every_command_is_named_in_the_manual() -> None:
+    """A single word counts only after `brownout`, since a fault or a key may have the same name."""
+    text = " ".join(" ".join(read_page(page) for page in PAGES).split())
+    patterns = {name: rf"(brownout {'|`' * (' ' in name)}){name}(?![\w-])" for name in list_commands(brownout)}
+    assert {"run", "rig lock"} <= set(patterns)
+    assert [name for name, pattern in patterns.items() if not re.search(pattern, text)] == []
 
 
 def assert_make_accepts(args: list[str]) -> None:

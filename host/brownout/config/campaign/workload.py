@@ -105,7 +105,8 @@ class PlannedOperation:
     again: Mapping[str, float] = declare(TABLE.read_by(_read_resend_delays),
         "sends duplicates, even of an answered request: `{ b2 = 0.4 }` sends one to b2, 0.4 s "
         "after the start", dict, stretch=TIME)
-    only: bool = declare(BOOLEAN, "whether the request goes to no other boards than those in `boards`",
+    only: bool = declare(BOOLEAN,
+        "the request goes only to `boards`. It is still [retried](workloads.md#clients) there, even at a single one",
         False, needs=Need("`boards`", lambda use: "boards" in use.table))
     # fmt: on
 

@@ -30,6 +30,7 @@ from ...measuring.metrics.fault_summary import pick_headline_figures
 from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, filter_protocols
 from ...protocols.votes import VoteStep
 from ...subject_table import find_subject
+from ..check_topics import describe_checks
 from ..report.convergence import describe_headline_figures
 from ..report.cost_text import describe_degradations, describe_withdrawal, list_decay_remarks
 from ..report_part import LiveSection, ReportPart
@@ -606,8 +607,8 @@ class LiveState:
 
 
 def describe_waiting_checks(names: Sequence[str]) -> str:
-    """What follows "so far", to name the checks that say nothing until the run has ended."""
-    return f" (not yet checked: {', '.join(names)})" if names else ""
+    """What follows "so far", to tell what is not checked until the run has ended."""
+    return f" (checked at the end: {describe_checks(names)})" if names else ""
 
 
 def _shows_power_off(evidence: Any) -> bool:

@@ -52,13 +52,24 @@ MARKS_NOTE = (
     "“>” marks a case that had not finished, “≤” an upper bound, “±” the error of the measurement, and “?” a value"
     " whose error has no bound. “*” marks a value that another fault cut into."
 )
-COLUMN_MEANINGS = {
-    ONSET_DOWNTIME: "how long clients were not served when the fault began or ended",
+# The legend of the terminal's tables: what their headings mean, and the cells that have words in place of a time.
+CELL_MEANINGS = {
     RECOVERY: "how long the boards took to agree again after the fault",
+    LEADERLESS: "how long no board was the leader",
+    ONSET_DOWNTIME: "how long clients were not served when the fault began or ended",
+    "downtime": "the longest time in which clients were not served, at any point of the fault",
+    "log downtime": "the longest time in which the voted log served nobody, at any point of the fault",
+    "median spread": "from a write during the fault until all running boards had it",
+    "boot": "from the return of the power until the firmware had loaded",
+    "join": "from the end of the boot until the board was connected",
+    "store catch-up": "from when all boards were connected until they had the updates that they had missed",
+    "log catch-up": "from when all boards were connected until they had the log entries that they had missed",
+    UNDER_LOAD_TEXT: "not timed, as requests help boards to catch up; `quiet_heals = 1` pauses a random load",
+    NOBODY_BEHIND: "no board missed an update; for a time, write more often or lengthen the fault",
 }
 # The pattern of each mark in a figure, and its meaning.
 MARK_MEANINGS = {
-    r"medians +faults": "faults: how many left a board behind at a quiet heal, of how many",
+    r"medians +faults": "faults: how many had a recovery to time, of how many",
     r"> \d": "> had not finished",
     r"≤ \d": "≤ an upper bound",
     r"[s%\d]\?": "? uncertain: events were lost, a time is unknown, or the bench was slow",
@@ -108,10 +119,10 @@ def mark_figure(text: str, marks: Figures) -> str:
     return f"{bound}{text}{'?' if marks.get('uncertain') else ''}"
 
 
-def explain_columns(lines: Iterable[str]) -> list[str]:
-    """A line for each main metric that heads a column of a table in these lines."""
+def explain_cells(lines: Iterable[str]) -> list[str]:
+    """A line for each metric that heads a column of a table in these lines, and for each cell that has words."""
     cells = {cell for line in lines for cell in re.split(r" {2,}", line)[1:]}
-    return [f"{name}: {meaning}" for name, meaning in COLUMN_MEANINGS.items() if name in cells]
+    return [f"{name}: {meaning}" for name, meaning in CELL_MEANINGS.items() if name in cells]
 
 
 def explain_marks(lines: Iterable[str]) -> str:
@@ -302,8 +313,9 @@ COUNTED_STATES = {
     UNDER_LOAD: UNDER_LOAD_TEXT,
 }
 DOWNTIME_COLUMNS = (ONSET_DOWNTIME, "log downtime", "downtime")
-MAIN_COLUMNS = (LEADERLESS, ONSET_DOWNTIME, "log downtime", RECOVERY)
-TERMINAL_COLUMNS = (*MAIN_COLUMNS, "median spread", "store catch-up", "log catch-up", "boot", "join")
+MAIN_COLUMNS = (RECOVERY, LEADERLESS, ONSET_DOWNTIME, "log downtime")
+DETAIL_COLUMNS = ("median spread", "boot", "join", "store catch-up", "log catch-up")
+TERMINAL_COLUMNS = (*MAIN_COLUMNS, *DETAIL_COLUMNS)
 PERIOD_COLUMNS: Columns = {
     "updates": lambda period: str(period["spread_ms"]["count"] or NO_VALUE),
     "median spread": lambda period: format_statistic(period["spread_ms"], "p50"),

@@ -90,7 +90,7 @@ def explain_untested_recovery(rows: Sequence[FaultRow]) -> str:
     states = {read_state(row, RECOVERY) for row in rows if row.get(RECOVERY)}
     if not states or not states.isdisjoint((MEASURED, CUT_SHORT)):
         return ""
-    return "no quiet heal left a board behind" if states - {NOTHING} else "no heal left a board behind"
+    return "no board had to catch up" + (" while the clients were quiet" if states - {NOTHING} else "")
 
 
 def _list_medians_by_kind(rows: Sequence[FaultRow]) -> str:
