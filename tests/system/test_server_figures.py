@@ -104,4 +104,5 @@ def test_downtime_lasts_until_the_server_is_back(tmp_path, wake_s, exit_code):
     assert result.returncode == exit_code, result.stdout + result.stderr
     ((figure, at_least_ms, _at_most_ms),) = assert_downtimes_are_counted(load_history(read_verdict(tmp_path)[0]))
     assert min(at_least_ms, figure["ms"]) > 3000 and figure["more_than"] == bool(exit_code)
-    assert bool(re.search(r"f01 blackout +> ?\d", result.stdout)) == bool(exit_code), result.stdout
+    downtime_cell = re.search(r"(?m)^fault .*downtime\nf01 blackout.*  (.+)", result.stdout)[1]
+    assert downtime_cell.startswith(">") == bool(exit_code), result.stdout
