@@ -390,17 +390,18 @@ def _format_key_default(value: Any) -> str:
 
 def rig_file_page() -> str:
     from brownout.config.rig.boards import load_board_models
-    from brownout.util.toml_keys import MODEL_FILE, RIG_FILE
+    from brownout.util.toml_keys import RIG_FILE
 
-    rows = [
-        (inline_code(model.name), _format_resetting_ports(model), f"{model.boots_within_s:g}")
-        for model in load_board_models()
-    ]
+    names_by_cells: dict[tuple[str, str], list[str]] = {}
+    for model in load_board_models():
+        cells = _format_resetting_ports(model), f"{model.boots_within_s:g}"
+        names_by_cells.setdefault(cells, []).append(inline_code(model.name))
+    rows = [(", ".join(names), *cells) for cells, names in names_by_cells.items()]
     return (
         f"# Rig files\n\n{GENERATED_NOTE}\n{RIG_INTRODUCTION}{_format_key_tables(RIG_FILE)}{MODELS_INTRODUCTION}"
         + markdown_table(("`model`", "ports that reset by RTS", "boots within, s"), rows)
-        + "\nEach model is defined by a file in `host/brownout/subjects/bundled/models/`, with this table:\n"
-        + _format_key_tables(MODEL_FILE).replace("\n## ", "\n### ")
+        + "\nEach is a file in `host/brownout/subjects/bundled/models/`. `MODEL_KEYS` in the source\n"
+        + "(`host/brownout/config/rig/boards.py`) explains its keys.\n"
     )
 
 
