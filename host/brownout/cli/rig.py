@@ -176,7 +176,7 @@ def qualify(rig_name: str, as_json: bool, force: bool) -> None:
     for finding in findings:
         times_text = f"off {finding.off_ms} ms, on {finding.on_ms} ms" if finding.off_ms else ""
         if finding.off_ms and finding.boot_ms:  # This is not a run's `boot`, which also loads the protocols.
-            times_text += f", board responds after {finding.boot_ms / 1000:.1f} s"
+            times_text += f", replies in {finding.boot_ms / 1000:.1f} s"
         times_text += f", switch acts {finding.late_ms / 1000:.1f} s after its answer" if finding.late_ms else ""
         lines.append(
             f"{finding.board:12} {finding.outlet:{outlet_width}} {finding.verdict:8} {times_text} {finding.detail}"
