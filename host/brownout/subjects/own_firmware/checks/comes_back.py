@@ -23,6 +23,7 @@ from ....checkers.evidence import EvidenceSource, Findings
 from ....checkers.finding import Diagnosis
 from ....config.campaign.under_test import LINE
 from ....config.faults.kinds import FLICKER_KINDS, WRAPS, kind_named
+from ....config.faults.planned import PlannedFault
 from ....history.consoles.tracebacks import TRACEBACK_HEADER
 from ....history.finding_kinds import FindingKind, Remedy, Rule
 from ....history.types import DEAD_CONNECTION, BoardEvent, Check, MqttEventKind
@@ -243,42 +244,55 @@ class SilenceReporter:
             )
 
     def _describe_silence(self, silence: WorkSilence) -> Diagnosis | str:
-        run, board = self._run, self._board
         if not silence.follows_outage:
-            times_text = f"from {run.moment(silence.from_ns)} to {run.moment(silence.until_ns)}"
-            wrap_text = explain_by_wrap(run, board, silence.from_ns, silence.until_ns)
-            return f"{board} did not work {times_text}" + (
-                f": {wrap_text}" if wrap_text else ", and no fault explains that" + self._suggest_needs(silence)
-            )
-        if detail := self._describe_unnoticed_connection(silence):
-            return detail
-        outage = self._timeline.find_excused_period(silence.from_ns)
-        faults = find_last_faults(run, self._timeline, silence.from_ns)
-        fault_kinds, kinds_text = {fault.kind for fault in faults}, join_fault_names(faults)
-        reference = f"the end of {kinds_text}" if kinds_text else "a start without a fault"
-        if any(period.until_ns == silence.from_ns for period in self._timeline.dead_connections):
-            reference = "the end of its dead connection"  # which has outlasted the fault
-        if not kinds_text and outage in self._timeline.announced_restarts:
-            reference = "the restart that it announced"
-        if needed := next((lack.needed for lack in self._timeline.lacks if lack.until_ns == silence.from_ns), ""):
-            reference = reference if kinds_text else f"the return of {needed}"
-        detail = f"{board} did not work again within {round(silence.allowed_ns / 1e9, 1):g} s of {reference}"
-        late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
-        lateness = Diagnosis(late_text, remedy="retry sooner, or raise `back_within_s` if that time is acceptable")
-        advice = advise_on_futile_attempts(run, board, silence.from_ns, silence.until_ns) or explain_outage(faults)
-        if fault_kinds.issubset(POWER_OFF_KINDS) and (peer := self._find_absent_peer(outage, silence)):
-            advice = Diagnosis(
-                f": {peer}, which it needs, was off too", remedy="keep looking for it, and give every wait a timeout"
-            )
-        ending = lateness if silence.ends_with_work else advice
-        if not silence.ends_with_work and FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
-            ending = Diagnosis(
+            return self._describe_pause(silence)
+        return self._describe_unnoticed_connection(silence) or self._describe_missed_recovery(silence)
+
+    def _describe_pause(self, silence: WorkSilence) -> Diagnosis | str:
+        run, board = self._run, self._board
+        detail = f"{board} did not work from {run.moment(silence.from_ns)} to {run.moment(silence.until_ns)}"
+        if wrap_text := explain_by_wrap(run, board, silence.from_ns, silence.until_ns):
+            return f"{detail}: {wrap_text}"
+        return f"{detail}, and no fault explains that" + self._suggest_needs(silence)
+
+    def _describe_missed_recovery(self, silence: WorkSilence) -> Diagnosis | str:
+        faults = find_last_faults(self._run, self._timeline, silence.from_ns)
+        detail = (
+            f"{self._board} did not work again within {round(silence.allowed_ns / 1e9, 1):g} s of"
+            f" {self._name_start_of_recovery(silence, faults)} at {self._run.moment(silence.from_ns)}"
+        )
+        return detail + self._diagnose_missed_recovery(silence, faults)
+
+    def _name_start_of_recovery(self, silence: WorkSilence, faults: Sequence[PlannedFault]) -> str:
+        """The event from which the board's time to recover was counted."""
+        timeline, kinds_text = self._timeline, join_fault_names(faults)
+        if not kinds_text:
+            if needed := next((lack.needed for lack in timeline.lacks if lack.until_ns == silence.from_ns), ""):
+                return f"the return of {needed}"
+            if timeline.find_excused_period(silence.from_ns) in timeline.announced_restarts:
+                return "the restart that it announced"
+        if any(period.until_ns == silence.from_ns for period in timeline.dead_connections):
+            return "the end of its dead connection"  # which has outlasted the fault
+        return f"the end of {kinds_text}" if kinds_text else "a start without a fault"
+
+    def _diagnose_missed_recovery(self, silence: WorkSilence, faults: Sequence[PlannedFault]) -> Diagnosis | str:
+        if silence.ends_with_work:
+            late_text = f", only after {(silence.until_ns - silence.from_ns) / 1e9:.1f} s"
+            return Diagnosis(late_text, remedy="retry sooner, or raise `back_within_s` if that time is acceptable")
+        fault_kinds = {fault.kind for fault in faults}
+        if FLICKER_KINDS.isdisjoint(fault_kinds) and self._has_logged_in_during(silence):
+            return Diagnosis(
                 ", although it connected to the broker",
                 "it subscribes or starts its work only once, at startup",
                 "do that after every connect",
                 Rule.IDLE_AFTER_LOGIN,
             )
-        return f"{detail} at {run.moment(silence.from_ns)}" + ending
+        if fault_kinds.issubset(POWER_OFF_KINDS) and (peer := self._find_absent_peer(silence)):
+            return Diagnosis(
+                f": {peer}, which it needs, was off too", remedy="keep looking for it, and give every wait a timeout"
+            )
+        advice = advise_on_futile_attempts(self._run, self._board, silence.from_ns, silence.until_ns)
+        return advice or explain_outage(faults)
 
     def _describe_unnoticed_connection(self, silence: WorkSilence) -> Diagnosis | str:
         deadline_ns = silence.from_ns + silence.allowed_ns
@@ -335,8 +349,9 @@ class SilenceReporter:
         lines = sorted_board_events(self._run, self._board, "line")
         return [line for line in lines if not line.fields["text"].startswith((TRACEBACK_HEADER, '  File "'))]
 
-    def _find_absent_peer(self, outage: OutagePeriod | None, silence: WorkSilence) -> str:
+    def _find_absent_peer(self, silence: WorkSilence) -> str:
         """A board that this one needs, and that had a power cut of its own in this outage. Empty if none had."""
+        outage = self._timeline.find_excused_period(silence.from_ns)
         from_ns = outage.from_ns if outage else silence.from_ns
         for needed in self._under_test.needed_boards(self._board):
             cuts = self._run.stretches.excuses(needed, from_ns, silence.from_ns, POWER_OFF_KINDS)

@@ -93,8 +93,12 @@ class ExpectationTracker:
         return [expectation for expectation in self._unmet.values() if expectation.is_founded]
 
     def feed(self, event: BoardEvent) -> None:
-        self._follow_connections(event)
+        if self._answer_finder:
+            self._follow_answers(self._answer_finder, event)
         if event.kind not in OUTPUT_KINDS:
+            self._follow_connections(event)
+            self._follow_configuration(event)
+            self._follow_status(event)
             self._follow_subscriptions(event)
 
     def _follow_subscriptions(self, event: BoardEvent) -> None:
@@ -125,33 +129,42 @@ class ExpectationTracker:
         elif event.kind in (JOINED_WIFI, LOST_WIFI):
             self._on_wifi_change(event)
         elif event.kind == MqttEventKind.CUT:
-            self._expect(CONNECT, event)
-            self._expect_answers(event)
-            if event.fields.get("connections", 0) > 1:
-                self._expect(ALL_CONNECTIONS, event)
-        elif event.kind == MqttEventKind.PUBLISH:  # only those of retained configuration are recorded
+            self._on_connection_lost(event)
+        elif event.kind == MqttEventKind.RESUMED or (event.kind == MqttEventKind.LOGIN and event.fields["accepted"]):
+            self._on_connection_made(event)
+
+    def _on_connection_lost(self, event: BoardEvent) -> None:
+        self._expect(CONNECT, event)
+        self._expect_answers(event)
+        if event.fields.get("connections", 0) > 1:
+            self._expect(ALL_CONNECTIONS, event)
+
+    def _on_connection_made(self, event: BoardEvent) -> None:
+        at_ns = event_time_ns(event)
+        if (CONNECT, None) in self._unmet:
+            self.reconnected_ns = at_ns
+        self._connects_at_boot |= event.now_ms < 1000 * MIN_RECONNECT_TIMEOUT_S
+        self._meet(CONNECT, at_ns)
+        missing = self._unmet.get((ALL_CONNECTIONS, None))
+        if missing is not None and event.fields["connections"] >= missing.cause.fields["connections"]:
+            self._meet(ALL_CONNECTIONS, at_ns)
+
+    def _follow_configuration(self, event: BoardEvent) -> None:
+        if event.kind == MqttEventKind.PUBLISH:  # only those of retained configuration are recorded
             self._configuration_topics[event.fields["topic"]] = None
             self._meet(CONFIGURATION, event_time_ns(event), event.fields["topic"])
         elif event.kind == MqttEventKind.SUBSCRIBE:
             self._awaits_birth |= BIRTH_TOPIC.fullmatch(event.fields["topic"]) is not None
-        elif event.kind == MqttEventKind.WIPED:
-            for topic in () if self._awaits_birth else self._configuration_topics:
+        elif event.kind == MqttEventKind.WIPED and not self._awaits_birth:
+            for topic in self._configuration_topics:
                 self._expect(CONFIGURATION, event, topic=topic)
-        elif event.kind == MqttEventKind.RESUMED or (event.kind == MqttEventKind.LOGIN and event.fields["accepted"]):
-            if (CONNECT, None) in self._unmet:
-                self.reconnected_ns = event_time_ns(event)
-            self._connects_at_boot |= event.now_ms < 1000 * MIN_RECONNECT_TIMEOUT_S
-            self._meet(CONNECT, event_time_ns(event))
-            missing = self._unmet.get((ALL_CONNECTIONS, None))
-            if missing is not None and event.fields["connections"] >= missing.cause.fields["connections"]:
-                self._meet(ALL_CONNECTIONS, event_time_ns(event))
-        elif event.kind == MqttEventKind.ONLINE:
+
+    def _follow_status(self, event: BoardEvent) -> None:
+        if event.kind == MqttEventKind.ONLINE:
             self._has_said_online = True
             self._meet(ONLINE, event_time_ns(event))
         elif event.kind == MqttEventKind.WILL and self._has_said_online:
             self._expect(ONLINE, event)
-        elif self._answer_finder:
-            self._follow_answers(self._answer_finder, event)
 
     def _on_wifi_change(self, event: BoardEvent) -> None:
         if event.kind == JOINED_WIFI:

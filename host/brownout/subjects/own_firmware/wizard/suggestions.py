@@ -22,6 +22,8 @@ from ....history.consoles.tracebacks import find_report_lines
 from .listening import ObservedMqttClient, TimedTexts
 
 MAX_CHOICES = 9
+PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
+STEADY_PERIOD_S = 5.0  # a longer period is the program's own, and varies little
 MIN_REPEATING_S = 0.5  # lines that end sooner are a burst
 MAX_LOCAL_PERIOD_S = 10.0  # a rarer line is not waited for without a network
 MIN_OFFLINE_LINES = 2  # a line that comes so often without a network shows local work
@@ -202,6 +204,12 @@ def _repetition_period_s(arrival_times_s: Sequence[float], start_times_s: Sequen
     if sum(gaps_s) < (MIN_REPEATING_S if len(gaps_s) > 1 or not start_times_s else MIN_LONE_GAP_S):
         return 0.0
     return max(0.01, round(gaps_s[-1], 2)) if end_s - arrival_times_s[-1] <= 2 * gaps_s[-1] + 1 else 0.0
+
+
+def add_period_margin_s(period_s: float) -> float:
+    """The campaign's `every_s` for a sign that was seen with this period."""
+    margin_s = (PERIOD_MARGIN_FACTOR - 1) * min(period_s, STEADY_PERIOD_S) + max(0, period_s - STEADY_PERIOD_S) / 5
+    return round(max(0.5, period_s + margin_s), 1)
 
 
 def can_serve_as_health_check(line: str) -> bool:

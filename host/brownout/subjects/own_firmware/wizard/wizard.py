@@ -28,11 +28,9 @@ from . import cluster_interview, field_outages, storage_patterns, suggestions
 from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_names
 from .field_outages import FaultTargets
 from .listening import ObservedMqttClient, OutputCapture, TimedTexts
-from .suggestions import MAX_CHOICES, Suggestion
+from .suggestions import MAX_CHOICES, PERIOD_MARGIN_FACTOR, STEADY_PERIOD_S, Suggestion
 
-PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
-STARTUP_MARGIN_FACTOR = 1.5  # likewise for the time from a start to the first sign
-STEADY_PERIOD_S = 5.0  # a longer period is the program's own, and varies little
+STARTUP_MARGIN_FACTOR = 1.5  # the time from a start to the first sign may be this many times the one seen
 NOTICE_S = 120.0  # enough for a ping each minute, and a minute for its answer
 BACKOFF_S = 120.0
 MAX_MISSES = 2  # each takes its `back_within_s` and more, so slow boards get only one
@@ -88,68 +86,102 @@ class Interview:
 def interview_user(capture: OutputCapture, options: PatternOptions, prompt: PromptFunction) -> Interview:
     prompt_unless_given = prompt if options.works is None else lambda _question, _choices, default: default
     clients = _match_clients_to_boards(capture, prompt_unless_given)
+    all_suggestions = _list_suggestions(capture, clients)
+
+    # What shows that a board works, and how long that may take.
+    suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
+    local_work = _choose_local_work(suggestion_by_board, all_suggestions, capture, clients, options)
+    under_test = _build_health_settings(suggestion_by_board, local_work, clients)
+    period_s = _find_longest_period_s(suggestion_by_board, local_work, all_suggestions, options)
+    under_test = _add_time_limits(under_test, period_s, suggestion_by_board, uses_broker=bool(clients))
+
+    # What it stores, and what may be sent to it.
+    under_test = _add_storage_patterns(under_test, all_suggestions, capture.distinct_lines, options, prompt)
+    if needs_requests := any(suggestion.is_answer for suggestion in suggestion_by_board.values()):
+        under_test = replace(under_test, ask=capture.request)
+    working_clients = {board: client for board, client in clients.items() if board in suggestion_by_board}
+    under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given, capture)
+
+    # What the boards share.
+    if is_cluster := cluster_interview.is_cluster(capture, [*clients.values()]):
+        under_test = cluster_interview.add_shared_state(under_test, capture, all_suggestions, prompt_unless_given)
+        under_test = under_test if needs_requests else cluster_interview.limit_requests(under_test, capture)
+    under_test = cluster_interview.add_needs(under_test, capture, suggestion_by_board)
+
+    idle_boards = [board for board in capture.lines if board not in suggestion_by_board]
+    unproven = None if any(local_work.values()) else _find_possible_local_work(all_suggestions)
+    return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster)
+
+
+def _list_suggestions(capture: OutputCapture, clients: Mapping[str, ObservedMqttClient]) -> list[Suggestion]:
+    """All lines, topics and pages from which the user may choose, with the best sign of work first."""
     all_suggestions = suggestions.build_suggestions(
         capture.lines, clients, capture.start_times_s, capture.ended_s, capture.request_times_s
     )
     all_suggestions = _add_pages(capture, all_suggestions)
     all_suggestions += _suggest_delivery(capture, all_suggestions)
     all_suggestions = cluster_interview.drop_answers(capture, all_suggestions)
-    all_suggestions += cluster_interview.suggest_running(capture, all_suggestions)
-    suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
-    first_choice = next(iter(suggestion_by_board.values()))
-    local_work = _choose_local_work(suggestion_by_board, all_suggestions, capture, clients, options)
-    health_checks = {
-        board: (suggestion.health_check, local_work[board]) for board, suggestion in suggestion_by_board.items()
-    }
-    default_checks = health_checks[next(iter(suggestion_by_board))]
+    return all_suggestions + cluster_interview.suggest_running(capture, all_suggestions)
+
+
+def _build_health_settings(
+    suggestion_by_board: Mapping[str, Suggestion],
+    local_work: Mapping[str, HealthCheckSpec | None],
+    clients: Mapping[str, ObservedMqttClient],
+) -> UnderTest:
+    """The first board's signs are the default. A board gets settings of its own for what differs."""
+    checks_by_board = {board: (one.health_check, local_work[board]) for board, one in suggestion_by_board.items()}
+    default_checks = next(iter(checks_by_board.values()))
     overrides_by_board = {}
-    for board, suggestion in suggestion_by_board.items():
-        topic_name = suggestion.topic_names.get(board, "")
-        overrides = (
-            BoardOverrides(*health_checks[board]) if health_checks[board] != default_checks else BoardOverrides()
-        )
-        overrides_by_board[board] = replace(
+    for board, checks in checks_by_board.items():
+        topic_name = suggestion_by_board[board].topic_names.get(board, "")
+        overrides = BoardOverrides() if checks == default_checks else BoardOverrides(*checks)
+        overrides = replace(
             overrides, topic_name="" if topic_name == board else topic_name, **_client_identity(clients.get(board))
         )
+        if overrides != BoardOverrides():
+            overrides_by_board[board] = overrides
+    return UnderTest(*default_checks, boards=overrides_by_board, staggered=len(clients) >= MIN_BOARDS)
+
+
+def _find_longest_period_s(
+    suggestion_by_board: Mapping[str, Suggestion],
+    local_work: Mapping[str, HealthCheckSpec | None],
+    all_suggestions: Sequence[Suggestion],
+    options: PatternOptions,
+) -> float:
+    """Among the chosen signs of work, and of local work."""
     periods_s = [
         suggestion.periods_s.get(board, 0)
         for suggestion in all_suggestions
-        for board in suggestion_by_board
-        if suggestion.health_check in health_checks[board]
+        for board, chosen in suggestion_by_board.items()
+        if suggestion.health_check in (chosen.health_check, local_work[board])
     ]
+    # An expression that the user has typed is not among the suggestions.
+    periods_s += next(iter(suggestion_by_board.values())).periods_s.values()
     if options.alone is not None:
         periods_s += _suggestion_from_pattern(options.alone, all_suggestions).periods_s.values()
-    period_s = max([*periods_s, *first_choice.periods_s.values()], default=1.0)
-    margin_s = (PERIOD_MARGIN_FACTOR - 1) * min(period_s, STEADY_PERIOD_S) + max(0, period_s - STEADY_PERIOD_S) / 5
-    every_s = round(max(0.5, period_s + margin_s), 1)
-    needs_requests = any(suggestion.is_answer for suggestion in suggestion_by_board.values())
+    return max(periods_s, default=1.0)
+
+
+def _add_time_limits(
+    under_test: UnderTest, period_s: float, suggestion_by_board: Mapping[str, Suggestion], *, uses_broker: bool
+) -> UnderTest:
+    every_s = suggestions.add_period_margin_s(period_s)
     startup_s = round(STARTUP_MARGIN_FACTOR * max(suggestion.delay_s for suggestion in suggestion_by_board.values()))
-    under_test = UnderTest(
-        *default_checks,
+    return replace(
+        under_test,
         every_s=min(every_s, MAX_TIME_S),
         back_within_s=min(max(UnderTest.back_within_s, 2 * every_s, float(startup_s)), MAX_TIME_S),
-        boards={board: overrides for board, overrides in overrides_by_board.items() if overrides != BoardOverrides()},
-        staggered=len(clients) >= MIN_BOARDS,
-        ask=capture.request if needs_requests else None,
-        backoff_s=BACKOFF_S if clients else 0.0,
-        notice_within_s=min(max(NOTICE_S, 2 * every_s), MAX_TIME_S) if clients else 0.0,
+        backoff_s=BACKOFF_S if uses_broker else 0.0,
+        notice_within_s=min(max(NOTICE_S, 2 * every_s), MAX_TIME_S) if uses_broker else 0.0,
         stop_after_misses=MAX_MISSES if period_s < 2 * STEADY_PERIOD_S else 1,
     )
-    under_test = _add_storage_patterns(under_test, all_suggestions, capture.distinct_lines, options, prompt)
-    working_clients = {board: client for board, client in clients.items() if board in suggestion_by_board}
-    under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given, capture)
-    idle_boards = [board for board in capture.lines if board not in suggestion_by_board]
-    local_lines = [
-        suggestion
-        for suggestion in all_suggestions
-        if suggestion.may_show_local_work and suggestion.health_check != RUNNING_SIGN
-    ]
-    unproven = None if any(local_work.values()) else next(iter(local_lines), None)
-    if is_cluster := cluster_interview.is_cluster(capture, [*clients.values()]):
-        under_test = cluster_interview.add_shared_state(under_test, capture, all_suggestions, prompt_unless_given)
-        under_test = under_test if needs_requests else cluster_interview.limit_requests(under_test, capture)
-    under_test = cluster_interview.add_needs(under_test, capture, suggestion_by_board)
-    return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster)
+
+
+def _find_possible_local_work(all_suggestions: Sequence[Suggestion]) -> Suggestion | None:
+    lines = (one for one in all_suggestions if one.may_show_local_work and one.health_check != RUNNING_SIGN)
+    return next(lines, None)
 
 
 def _add_pages(capture: OutputCapture, others: list[Suggestion]) -> list[Suggestion]:
