@@ -82,7 +82,7 @@ def test_slow_program_is_not_refused_for_an_error_that_it_caught(tmp_path, monke
     assert accept_defaults(tmp_path, monkeypatch, source).returncode == 0
 
 
-OPTIONAL_ESP = "try:\n    import esp\nexcept ImportError: pass\n"
+OPTIONAL_ESP = "try: import esp\nexcept ImportError: pass\n"
 REPORT = LOG_IN + f"while True: {PUBLISH}, time.sleep(1)\n"
 
 

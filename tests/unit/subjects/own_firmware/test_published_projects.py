@@ -120,6 +120,10 @@ def test_unclear_start_names_the_choices(tmp_path, files):
         ({"main.py": "while wlan.status() != 3: pass"}, "pico-w"),
         ({"main.py": "", "README.md": "For the Pico W"}, "pico-w"),
         ({"main.py": "import esp", "README.md": "Also runs on a Pico"}, "esp32"),
+        ({"main.py": "try: import esp\nexcept ImportError: pass", "README.md": "For the Pico W"}, "esp32"),
+        ({"main.py": "import time; from esp32 import NVS", "README.md": "For the Pico W"}, "esp32"),
+        ({"main.py": "if 1: import time as t, rp2"}, "pico-w"),
+        ({"main.py": "x = 1  # to do: import esp", "README.md": "For the Pico W"}, "pico-w"),
         ({"main.py": "import any", "any.py": "if platform == 'rp2':\n    import rp2"}, "esp32"),
     ],
 )

@@ -31,13 +31,9 @@ MAX_ROLES = 3  # a folder with more programs is a collection, of which the user 
 COMMENT_LINE = re.compile(r"^[ \t]*#.*", re.MULTILINE)
 _EXAMPLE = "(?:example|sample|template|dist|default)"
 EXAMPLE_MARK = re.compile(rf"[._-]{_EXAMPLE}(?=\.\w+$|$)|(?<![^/]){_EXAMPLE}(?!\.\w+$)[._-]", re.IGNORECASE)
-_IMPORT = r"^\s*(?:from |import (?:[\w., ]*, *)?)"
-PICO_SIGNS = re.compile(
-    rf"""{_IMPORT}rp2\b|Pin\(\s*["'](?:LED|WL_GPIO)|ADC\(\s*4\s*\)|0xa11140"""
-    r"""|status\(\)\s*(?:[!=>]=|<)\s*3\b""",
-    re.MULTILINE,
-)
-ESP32_SIGNS = re.compile(rf"{_IMPORT}esp(?:32)?\b|\b(?:AIO)?ESPNow\(|ATTN_11DB|DEEPSLEEP_RESET", re.MULTILINE)
+PICO_SIGNS = re.compile(r"""Pin\(\s*["'](?:LED|WL_GPIO)|ADC\(\s*4\s*\)|0xa11140|status\(\)\s*(?:[!=>]=|<)\s*3\b""")
+ESP32_SIGNS = re.compile(r"\b(?:AIO)?ESPNow\(|ATTN_11DB|DEEPSLEEP_RESET")
+SIGNS_BY_BOARD = {ESP32: (("esp", "esp32"), ESP32_SIGNS), PICO_W: (("rp2",), PICO_SIGNS)}  # its modules, and other code
 SHARED_FOLDERS = (".", "lib", "libs", "common", "shared")
 # Beside the roles' folders, a file with such a name is for a computer, and must not hide the board's module.
 BUILT_IN_MODULES = sys.stdlib_module_names - {"secrets"} | {
@@ -126,12 +122,15 @@ class Project:
     def list_boards(self) -> list[str]:
         """The kinds of which its code has signs. The likelier is first: one whose module it cannot do without."""
         code = COMMENT_LINE.sub("", self._own_code)
-        boards = [board for board, signs in ((ESP32, ESP32_SIGNS), (PICO_W, PICO_SIGNS)) if signs.search(code)]
-        if len(boards) < 2:
-            return boards
-        imports = (entry for name in self._own_modules for entry in _find_imports(name, self.files[name]))
+        imports = [entry for name in self._own_modules for entry in _find_imports(name, self.files[name])]
+        imported = {module for module, _is_optional in imports}
+        boards = [
+            board
+            for board, (modules, signs) in SIGNS_BY_BOARD.items()
+            if imported.intersection(modules) or signs.search(code)
+        ]
         needed = {module for module, is_optional in imports if not is_optional}
-        return [PICO_W, ESP32] if "rp2" in needed and needed.isdisjoint(("esp", "esp32", "espnow")) else boards
+        return boards[::-1] if "rp2" in needed and needed.isdisjoint(("esp", "esp32", "espnow")) else boards
 
     def find_board(self) -> str:
         """The kind that its code needs. Empty if it could run on either."""
