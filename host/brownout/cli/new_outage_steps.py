@@ -99,6 +99,8 @@ def _describe_signs_of_work(interview: Interview, observations: OutputCapture) -
         )
     if observations.is_harmed_by_requests:
         yield "each test message made the program raise or stop, or was not read; put one that it accepts in `ask`"
+    if observations.ignored_request and not under_test.ask:
+        yield "no test message was answered, so the run sends none; it still checks that a board subscribes again"
     if any(map(under_test.works_by_delivery, observations.lines)):
         yield "a board shows no work, so the run checks only that the broker can pass it a message"
     if under_test.works == RUNNING_SIGN and len(observations.lines) == 1:

@@ -85,6 +85,7 @@ class PeriodicRequest:
     topic: str = ""  # if empty, the text is sent as a line over the serial cable
     retain: bool = False
     also_without: bool = False  # each trial is repeated without it
+    unanswered: bool = False  # it only makes the board work or write, so the run may pass without an answer
 
 
 @dataclass(frozen=True)
@@ -451,6 +452,8 @@ REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "A test message that
     "retain": Key(BOOLEAN, "whether the message is published with MQTT's retain flag", False),
     "also_without": Key(BOOLEAN, "with `by_kind`, repeats each outage without these messages, which may hide a missed"
         " update of `state`", False),
+    "unanswered": Key(BOOLEAN, "whether the message only makes a board work or write. Otherwise a run in which no board"
+        " answers it is `unknown`", False),
 })  # fmt: skip
 
 

@@ -9,6 +9,7 @@ import pytest
 from brownout import load_rig, plan
 from brownout.config.campaign.shared_state import BoardInput
 from brownout.config.campaign.toml_format import format_campaign
+from brownout.config.campaign.under_test import PeriodicRequest
 from brownout.config.rig.health_checks import RUNNING_SIGN
 from brownout.errors import RigError
 from brownout.subjects.own_firmware.lab.trials import split_into_trials
@@ -37,7 +38,7 @@ def make_survey(before="", after="", kind="line", name=""):
     )
 
 
-def interview(*lines, survey=None, clients=None, has_roles=False):
+def interview(*lines, survey=None, clients=None, has_roles=False, request=None):
     """Each board prints these lines every second. The user takes every suggestion."""
     heard = {
         board: [(float(at_s), line.format(at_s=at_s, board=board)) for at_s in range(8) for line in lines]
@@ -47,7 +48,7 @@ def interview(*lines, survey=None, clients=None, has_roles=False):
         for board in BOARDS:
             heard[board].append((7.0, "I am the master" if board == "b1" else "following master 1"))
     capture = OutputCapture(heard, clients or {}, survey=survey or make_survey())
-    capture.is_imitated = True
+    capture.is_imitated, capture.request = True, request
     return interview_user(capture, PatternOptions(), lambda _question, _choices, default: default)
 
 
@@ -113,11 +114,12 @@ def test_mqtt_clients_are_a_cluster_if_they_hear_each_other(subscription, is_clu
 
 def test_lamps_that_publish_only_on_change_are_known_by_a_press():
     clients = {board: ObservedMqttClient("", [board], [], ["lamps/set"]) for board in BOARDS}
-    alone = interview("colour red", survey=Survey(), clients=clients)
+    request = PeriodicRequest(2.0, "{count}", "lamps/set")
+    alone = interview("colour red", survey=Survey(), clients=clients, request=request)
     assert not alone.is_cluster and alone.under_test.ask
     topics = {board: {"lamps/set"} for board in BOARDS}
     survey = Survey({board: Activity() for board in BOARDS}, subscriptions=topics, topics=topics)
-    shared = interview("colour red", survey=survey, clients=clients)
+    shared = interview("colour red", survey=survey, clients=clients, request=request)
     assert shared.under_test.state and not shared.under_test.ask
 
 

@@ -13,7 +13,7 @@ from brownout import load_campaign, load_rig
 from brownout.config.campaign.file import Campaign
 from brownout.config.campaign.fit import fit_campaign_to_rig, with_duration
 from brownout.config.campaign.planner import plan
-from brownout.config.campaign.under_test import UnderTest
+from brownout.config.campaign.under_test import PeriodicRequest, UnderTest
 from brownout.config.rig.file import Rig
 from brownout.errors import RigError, UsageError
 from brownout.subjects.own_firmware.campaign_file import format_under_test
@@ -234,6 +234,7 @@ def test_local_work_is_named_by_the_user_or_seen_without_a_network(offline_lines
 def test_real_boards_get_commands_only_on_topics_that_the_user_has_named(is_imitated, answer, tmp_path):
     client = ObservedMqttClient("", ["heater"], subscriptions=["heater/target/set"])
     capture = OutputCapture({"b1": repeated_lines("alive")}, {"heater": client}, is_imitated=is_imitated)
+    capture.request = PeriodicRequest(2.0, "{count}", "{board}/target/set") if is_imitated else None
 
     def prompt(question, _choices, default):
         if "retained" in question:

@@ -107,7 +107,7 @@ def _asks_for_answers(run: Run) -> object:
     """Requests may also serve only to make a board work, store a value or show its state."""
     under_test = under_test_config(run)
     has_other_use = under_test.state_signs or run.of("promised") or any(map(under_test.works_by_delivery, run.boards))
-    return under_test.ask and not has_other_use
+    return under_test.ask and not (under_test.ask.unanswered or has_other_use)
 
 
 # fmt: off

@@ -64,52 +64,79 @@ def rank_harmless_topics(topics: list[str]) -> list[str]:
     return sorted(harmless_topics, key=lambda topic: COMMAND_WORDS.search(topic) is None)
 
 
+def choose_request_period_s(every_s: float) -> float:
+    """A board that takes one message each time round its loop must not fall behind. every_s: of its sign of work."""
+    return max(REQUEST_PERIOD_S, every_s / 2)
+
+
 def add_requests(
     under_test: UnderTest, clients: Mapping[str, ObservedMqttClient], prompt: PromptFunction, capture: OutputCapture
 ) -> tuple[UnderTest, tuple[str, str] | None]:
-    """Returns the settings with an `ask`, and the topic and text of a retained command. clients: by board."""
+    """Returns the settings with an `ask`, and the topic and text of a retained command. clients: by board.
+
+    Only a project's boards were sent anything. A command may work a real heater or valve, so others get no default.
+    """
     named = _name_boards_in_topics(under_test, clients)
     topics = _list_all_topics(named, clients)
     if not topics:
         return under_test, None
-    restart_topic = next(
-        (topic for topic in topics if RESTART_WORDS.search(topic) and not DANGEROUS_WORDS.search(topic)), ""
-    )
-    default_topic = "" if capture.is_harmed_by_requests else next(iter(rank_harmless_topics(topics)), "")
-    if capture.survey.presses:  # a project gets only what it was seen to survive
-        default_topic = ""
-    if capture.request is not None:  # the topic that was tried, in the words of these settings
-        board = next(iter(clients))
-        tried = fill_in_names(capture.request.topic, {board: clients[board]})
-        default_topic = next((topic for topic in topics if named.topic_for_board(board, topic) in tried), default_topic)
-    if not capture.is_imitated:  # a command may work a heater or a valve, so the user has to name its topic
-        default_topic = ""
-    tried_text = DEFAULT_TEXT if capture.request is None else capture.request.text
-    request = under_test.ask  # it is set already if the sign of work is an answer
-    if request is not None:
-        topic = request.topic
-    elif topic := _prompt_for_topic(
-        prompt, "Which topic may take test messages, to show that a board still listens?", topics, default_topic
-    ):
-        text = prompt("What text? {count} is a number that grows with each message.", {}, tried_text)
-        # A board that takes one message each time round its loop must not fall behind.
-        request = PeriodicRequest(max(REQUEST_PERIOD_S, under_test.every_s / 2), text[:MAX_REQUEST_LENGTH], topic)
-    command = None
+    taken = capture.request or capture.ignored_request
+    if taken is not None:
+        taken = replace(taken, topic=_find_tried_topic(taken, named, clients, topics))
+
+    # It is set already if the sign of work is an answer.
+    request = under_test.ask or _prompt_for_request(prompt, topics, taken if capture.request else None, named.every_s)
     suggested_topics = set()
-    if topic in (default_topic, capture.request and capture.request.topic):
-        suggested_topics.add(topic)
-    default_topic = (restart_topic or topic) if capture.is_imitated else ""
-    if topic := _prompt_for_topic(
-        prompt, "On which topic may a command be left retained, such as one to restart?", topics, default_topic
-    ):
-        text = request.text.replace("{count}", COMMAND_TEXT) if request and request.topic == topic else COMMAND_TEXT
-        command = topic, prompt("What text?", {}, text)[:MAX_REQUEST_LENGTH]
-        # The default may be a topic that the user has named for `ask`, but nobody has allowed a retained command.
-        if topic == default_topic:
-            suggested_topics.add(topic)
-    if capture.is_imitated:
-        named = replace(named, suggested_topics=tuple(sorted(filter(None, suggested_topics))))
-    return replace(named, ask=request) if request or command else under_test, command
+    if request and taken and capture.request and request.topic in (taken.topic, capture.request.topic):
+        suggested_topics.add(request.topic)
+
+    # A retained command needs no answer. Even on the topic that the user has named for `ask`, nobody has allowed one.
+    example = request or (None if capture.request else taken)
+    default_topic = (_find_restart_topic(topics) or (example.topic if example else "")) if capture.is_imitated else ""
+    command = _prompt_for_command(prompt, topics, default_topic, example)
+    if command and command[0] == default_topic:
+        suggested_topics.add(default_topic)
+    named = replace(named, ask=request, suggested_topics=tuple(sorted(suggested_topics)))
+    return named if request or command else under_test, command
+
+
+def _find_tried_topic(
+    request: PeriodicRequest, named: UnderTest, clients: Mapping[str, ObservedMqttClient], topics: list[str]
+) -> str:
+    """The request's topic in the words of these settings; empty if it is none of the topics."""
+    board = next(iter(clients))
+    tried = fill_in_names(request.topic, {board: clients[board]})
+    return next((topic for topic in topics if named.topic_for_board(board, topic) in tried), "")
+
+
+def _find_restart_topic(topics: list[str]) -> str:
+    return next((topic for topic in topics if RESTART_WORDS.search(topic) and not DANGEROUS_WORDS.search(topic)), "")
+
+
+def _prompt_for_request(
+    prompt: PromptFunction, topics: list[str], proven: PeriodicRequest | None, every_s: float
+) -> PeriodicRequest | None:
+    """proven: the default, which was seen to work. every_s: of the sign of work."""
+    default = proven or PeriodicRequest(REQUEST_PERIOD_S, DEFAULT_TEXT)
+    question = "Which topic may take test messages, to show that a board still listens?"
+    if not (topic := _prompt_for_topic(prompt, question, topics, default.topic)):
+        return None
+    text = prompt("What text? {count} is a number that grows with each message.", {}, default.text)[:MAX_REQUEST_LENGTH]
+    period_s = choose_request_period_s(every_s)
+    if (topic, text) == (default.topic, default.text):
+        return replace(default, every_s=max(default.every_s, period_s))
+    return PeriodicRequest(period_s, text, topic)
+
+
+def _prompt_for_command(
+    prompt: PromptFunction, topics: list[str], default_topic: str, example: PeriodicRequest | None
+) -> tuple[str, str] | None:
+    """Returns the topic and the text of a retained command. example: a message that the boards take."""
+    question = "On which topic may a command be left retained, such as one to restart?"
+    if not (topic := _prompt_for_topic(prompt, question, topics, default_topic)):
+        return None
+    text = example.text.replace("{count}", COMMAND_TEXT) if example and example.topic == topic else COMMAND_TEXT
+    return topic, prompt("What text?", {}, text)[:MAX_REQUEST_LENGTH]
 
 
 def _name_boards_in_topics(under_test: UnderTest, clients: Mapping[str, ObservedMqttClient]) -> UnderTest:

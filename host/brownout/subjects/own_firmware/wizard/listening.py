@@ -83,6 +83,8 @@ class OutputCapture:
     request: PeriodicRequest | None = None  # the test messages that were sent meanwhile
     request_times_s: list[float] = field(default_factory=list)
     is_harmed_by_requests: bool = False  # each text that was tried made the program raise, or stop taking messages
+    ignored_request: PeriodicRequest | None = None  # one that the boards took in another boot, with no effect to see
+    messages: list[tuple[float, str, str]] = field(default_factory=list)  # while test messages are sent: topic and text
     is_imitated: bool = False  # a project on virtual boards, which can work no real device
     last_reads_s: dict[str, float] = field(default_factory=dict)  # by a project's board: when it took a message
     stand_ins: list[str] = field(default_factory=list)  # those that a MicroPython program used
@@ -103,6 +105,11 @@ class OutputCapture:
     def uptime_s(self) -> float:
         """Since the boards last got power."""
         return self.elapsed_s - (self.powered_s or 0.0)
+
+    @property
+    def heard_until_s(self) -> float:
+        """The end of the listening in the last boot, or the present time while that goes on."""
+        return self.ended_s if self.ended_s > (self.powered_s or 0.0) else self.elapsed_s
 
     @property
     def distinct_lines(self) -> list[str]:
@@ -134,6 +141,10 @@ class OutputCapture:
             self.start_times_s.append(self.elapsed_s)
         elif text.startswith(notices.COMMAND_ENDED) and not text.endswith("exit 0") and self.line_count_at_exit is None:
             self.line_count_at_exit = len(self.lines[board])
+
+    def on_message(self, topic: str, payload: bytes) -> None:
+        if self.request and len(self.messages) < 2 * MAX_ENTRIES:
+            self.messages.append((self.elapsed_s, topic, payload.decode(errors="backslashreplace")))
 
     def on_link_events(self, events: Iterable[Mapping[str, Any]], own_address: str = "") -> None:
         """own_address: of this machine, if real boards share a port there. Otherwise each board has its own port."""

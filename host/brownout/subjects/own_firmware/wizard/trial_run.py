@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
@@ -39,7 +39,8 @@ from ..projects.start_failures import (
 from . import command_topics
 from .control_watch import MAX_WATCH_S, StoppedWorkingError, find_flood, find_repeated_error, watch_without_faults
 from .listening import OutputCapture
-from .suggestions import Suggestion, build_suggestions
+from .request_effects import find_first_request_s, has_effect, is_answered, list_output_since_request
+from .suggestions import Suggestion, add_period_margin_s, build_suggestions
 from .survey import Survey
 from .trial_faults import TrialFaults, create_capture
 from .trial_labs import TrialLab, use_trial_lab
@@ -50,6 +51,7 @@ LAB_START_PROCESSOR_S = 3.0
 MIN_BUDGET_S = 4.0  # of processor time, for what follows the listening
 MAX_TRIED_TOPICS = 3
 MIN_TAKEN_REQUESTS = 3
+MAX_UNANSWERED_REQUESTS = 7  # an answer is recognised by then, if there is one
 STARTUP_S = 2.5  # a write in this time, such as a boot counter's, is none that a cut could wait for
 SILENCED_S = 30.0  # a topic that recurred in the survey comes more often than this
 QUOTED_LINE_COUNT = 5  # of a program that has ended; a traceback is quoted whole
@@ -122,6 +124,7 @@ class TrialRun:
         self._capture = create_capture(lab)
         self._power, self._sleep = lab.switches.power, lab.clock.sleep
         self._has_announced_wait = lab.is_simulated
+        self._reserve_s = 0.0  # the processor time that the search for a test message leaves for the last boots
 
     def run(self) -> OutputCapture:
         self._boot(self._has_started)
@@ -194,34 +197,86 @@ class TrialRun:
                 self._notify(f"note      {board} shows no work. {'. '.join(advice)}")
 
     def _boot_with_requests(self, topics: list[str]) -> None:
-        """Finds a message that the boards answer, or at least survive: a crash on nonsense is no fault of theirs."""
+        """Looks for a message that the boards answer. A crash on nonsense is no fault of theirs."""
         first_boot = self._capture
-        ignored: list[tuple[str, str]] = []
+        self._reserve_s = self._lab.read_budget_s() / 2
+        unanswered: dict[PeriodicRequest, OutputCapture] = {}
+        period_s = command_topics.REQUEST_PERIOD_S
         for topic, text in product(topics, command_topics.TRIAL_TEXTS):
-            if ignored and topic != ignored[0][0]:
+            if unanswered and (topic != next(iter(unanswered)).topic or not self._can_try_more()):
                 break
-            if self._try_text(first_boot, topic, text, self._has_shown_rhythm_or_ignored_text):
-                if self._find_reports() or self._has_reacted() or not self._options.is_patient:
-                    return
-                ignored.append((topic, text))
-        if not (ignored and self._try_text(first_boot, *ignored[0], self._has_shown_rhythm)):
-            self._capture = deepcopy(first_boot)
-            self._boot(self._has_shown_rhythm)
-            self._capture.is_harmed_by_requests = True
+            request = PeriodicRequest(period_s, text, topic)
+            is_taken = self._try_request(first_boot, request)
+            if is_taken and (slower_s := self._find_slower_period_s()):
+                request, period_s = replace(request, every_s=slower_s), slower_s
+                is_taken = self._try_request(first_boot, request)
+            if is_taken and is_answered(self._capture):
+                return
+            if is_taken:
+                unanswered[request] = self._capture
+        self._boot_without_answers(first_boot, unanswered)
 
-    def _try_text(self, first_boot: OutputCapture, topic: str, text: str, is_enough: Callable[[float], bool]) -> bool:
+    def _boot_without_answers(
+        self, first_boot: OutputCapture, unanswered: Mapping[PeriodicRequest, OutputCapture]
+    ) -> None:
+        """Goes on without test messages, unless one has an effect, or the boards show nothing else."""
+        unasked = self._capture = deepcopy(first_boot)
+        asked_s = max((asked.heard_until_s - (asked.powered_s or 0.0) for asked in unanswered.values()), default=0.0)
+
+        def list_needed_requests() -> list[PeriodicRequest]:
+            effective = [request for request, asked in unanswered.items() if has_effect(asked, unasked)]
+            shows_work = self._options.survey.pages or self._find_signs(unasked.heard_until_s)
+            return effective or ([] if shows_work else [*unanswered])
+
+        # What the boards do by themselves, they have to show in as much time as they had with the messages.
+        self._boot(
+            lambda elapsed_s: elapsed_s >= asked_s and self._has_shown_rhythm(elapsed_s),
+            is_last=lambda: not list_needed_requests(),
+        )
+        if needed := list_needed_requests():
+            if self._try_request(first_boot, replace(needed[0], unanswered=True)):
+                return
+            self._capture = unasked
+        else:
+            unasked.ignored_request = next(iter(unanswered), None)
+        unasked.is_harmed_by_requests = unasked.ignored_request is None
+
+    def _can_try_more(self) -> bool:
+        return self._options.is_patient and self._lab.read_budget_s() >= self._reserve_s
+
+    def _find_slower_period_s(self) -> float:
+        """The interval of the campaign's test messages, if it is yet to be tried; otherwise 0.
+
+        A board that takes one message each time round its loop falls behind a shorter one, and seems not to answer.
+        """
+        request = self._capture.request
+        is_untried = request is not None and request.every_s == command_topics.REQUEST_PERIOD_S
+        if not (is_untried and self._lab.is_simulated and self._can_try_more()):
+            return 0.0
+        signs = self._find_signs(self._capture.heard_until_s)
+        if not signs or signs[0].is_answer:
+            return 0.0
+        period_s = command_topics.choose_request_period_s(add_period_margin_s(max(signs[0].periods_s.values())))
+        return period_s if period_s > command_topics.REQUEST_PERIOD_S else 0.0
+
+    def _try_request(self, first_boot: OutputCapture, request: PeriodicRequest) -> bool:
         """Returns whether the boards took it again and again, without an exception, and went on reporting."""
         capture = self._capture = deepcopy(first_boot)
-        capture.request = PeriodicRequest(command_topics.REQUEST_PERIOD_S, text, topic)
+        capture.request = request
         capture.last_reads_s.clear()
         topics = self._list_due_topics()
+        taking_timeout_s = max(TAKING_TIMEOUT_S, MAX_UNANSWERED_REQUESTS * request.every_s)
+        is_enough = self._has_shown_rhythm if request.unanswered else self._has_shown_reaction
 
         def has_shown_all(elapsed_s: float) -> bool:
-            is_settled = self._keeps_taking_requests() or self._has_raised() or elapsed_s > TAKING_TIMEOUT_S
+            is_settled = self._keeps_taking_requests() or self._has_raised() or elapsed_s > taking_timeout_s
             return is_settled and (not topics or elapsed_s > 2 * SILENCED_S) and is_enough(elapsed_s)
 
+        def is_chosen() -> bool:
+            return request.unanswered or (is_answered(capture) and not self._find_slower_period_s())
+
         with suppress(ProgramEndedError):
-            self._boot(has_shown_all)
+            self._boot(has_shown_all, is_last=is_chosen)
             return self._keeps_taking_requests() and not (self._has_raised() or self._is_silenced())
         return False
 
@@ -278,23 +333,21 @@ class TrialRun:
             return elapsed_s > SUBSCRIBER_TIMEOUT_S
         return elapsed_s > (SILENT_TIMEOUT_S if clients else LOGIN_TIMEOUT_S)
 
-    def _has_shown_rhythm_or_ignored_text(self, elapsed_s: float) -> bool:
+    def _has_shown_reaction(self, elapsed_s: float) -> bool:
+        """Whether it is clear by now if the boards answer the test message."""
         capture = self._capture
         asked_s = capture.elapsed_s - min(capture.request_times_s, default=capture.elapsed_s)
-        is_ignored = asked_s > ANSWER_TIMEOUT_S and not self._has_reacted()
-        return is_ignored or self._has_raised() or self._has_shown_rhythm(elapsed_s)
-
-    def _list_output_since_request(self) -> list[str]:
-        capture = self._capture
-        since_s = min(capture.request_times_s, default=capture.elapsed_s)
-        outputs = (*capture.lines.values(), *(client.topics for client in capture.clients.values()))
-        return [text for entries in outputs for at_s, text in entries if at_s > since_s]
-
-    def _has_reacted(self) -> bool:
-        return bool(self._list_output_since_request())
+        if self._has_raised() or (asked_s > ANSWER_TIMEOUT_S and not list_output_since_request(capture)):
+            return True
+        if is_answered(capture):
+            return self._has_shown_rhythm(elapsed_s)
+        has_had_chance = len(capture.request_times_s) > MAX_UNANSWERED_REQUESTS
+        # In the simulator, the rhythm decides whether the message is tried again at a longer interval.
+        is_over = has_had_chance and (not self._lab.is_simulated or self._has_shown_rhythm(elapsed_s))
+        return is_over or not self._can_try_more()
 
     def _has_raised(self) -> bool:
-        return any(TRACEBACK_HEADER in text for text in self._list_output_since_request())
+        return any(TRACEBACK_HEADER in text for text in list_output_since_request(self._capture))
 
     def _find_signs(self, until_s: float | None = None) -> list[Suggestion]:
         capture = self._capture
@@ -309,13 +362,14 @@ class TrialRun:
 
     # One boot.
 
-    def _boot(self, is_enough: Callable[[float], bool]) -> None:
+    def _boot(self, is_enough: Callable[[float], bool], is_last: Callable[[], bool] = lambda: True) -> None:
+        """is_last: whether, by what the boards have shown, the campaign will go by this boot."""
         capture, options = self._capture, self._options
         previous_exits = {name: state.evidence["exit"] for name, state in self._power.state(self._names).items()}
         self._lab.request("link", "events")  # those of the last boot's end
         powered_s = capture.powered_s = capture.elapsed_s
         capture.start_times_s.append(powered_s)
-        self._lab.on_line = capture.on_console_line
+        self._lab.on_line, self._lab.on_message = capture.on_console_line, capture.on_message
         self._power.on(self._names)
         started_digest = self._digest_flash()
         try:
@@ -326,10 +380,10 @@ class TrialRun:
                     started_digest = self._digest_flash()
                 if elapsed_s >= options.listen_s / 2 and (not options.is_patient or self._should_stop(is_enough)):
                     break
-            if self._should_watch():
-                has_written = self._digest_flash() != started_digest
+            capture.has_written_flash = self._digest_flash() != started_digest
+            if self._should_watch() and is_last():
                 self._watch(previous_exits)
-                if not has_written:  # no cut could wait for a write that comes so rarely
+                if not capture.has_written_flash:  # no cut could wait for a write that comes so rarely
                     started_digest = self._digest_flash()
             capture.record_end_time()
             self._note_rare_habits()
@@ -352,7 +406,7 @@ class TrialRun:
         self._require_running_program(previous_exits)
 
     def _should_watch(self) -> bool:
-        """Only in the last boot: one that ends early, for a test message that did not suit, is followed by another."""
+        """Not in the first boot, nor in one in which a test message has harmed the boards."""
         capture, options = self._capture, self._options
         if not (self._lab.is_simulated and options.is_patient and options.watch_s and capture.start_times_s[1:]):
             return False
@@ -376,12 +430,18 @@ class TrialRun:
 
     def _send_due_request(self) -> None:
         capture, request = self._capture, self._capture.request
-        if request is None or capture.ready_s is None or capture.ready_s < (capture.powered_s or 0.0):
+        powered_s = capture.powered_s or 0.0
+        if request is None or capture.ready_s is None or capture.ready_s < powered_s:
             return
         times_s = capture.request_times_s
         number = len(times_s) + 1
-        due_s = times_s[0] + request.every_s * (number - 1 + request_lateness(number)) if times_s else 0
-        if capture.elapsed_s >= max(due_s, capture.ready_s + 1):
+        if times_s:
+            due_s = times_s[0] + request.every_s * (number - 1 + request_lateness(number))
+        elif self._options.is_patient:  # a report that comes too often before the first message counts as no answer
+            due_s = powered_s + find_first_request_s(request, capture.ready_s - powered_s)
+        else:
+            due_s = capture.ready_s + 1
+        if capture.elapsed_s >= due_s:
             times_s.append(capture.elapsed_s)
             for topic in command_topics.fill_in_names(request.topic, capture.clients):
                 self._lab.publish(topic, request.text.replace("{count}", str(number)))
