@@ -72,6 +72,15 @@ def test_each_bug_fails_its_own_outages(tmp_path, habit, failures):
     }, rows
     assert all(text in rows[kind]["detail"] for kind, text in failures.items()), rows
     assert verdict == ("invalid" if failures else "valid")
+    # A valve that reports, but takes no command, is not back.
+    assert {kind for kind, row in rows.items() if row["back_after_s"] is None} == {*failures}, rows
+
+
+def test_kinds_that_a_run_leaves_out_are_all_counted(tmp_path):
+    write_campaign(tmp_path, "plain")
+    rows = run_brownout_json(tmp_path, *RUN, "--outage", LOGIN)["outages"]
+    reasons = {row["outage"]: row["detail"] for row in rows if row["result"] == "not tried"}
+    assert {kind for kind, reason in reasons.items() if reason != "not in the campaign"} == {RESTART, CONNECTION}
 
 
 @pytest.mark.long

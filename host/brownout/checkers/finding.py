@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from ..history.verdict import FindingFields
+from ..util.plurals import format_count
 
 
 @dataclass(frozen=True)
@@ -60,4 +61,4 @@ def count_findings(findings: Sequence[Finding]) -> int:
 
 def format_others(finding_count: int) -> str:
     """What follows the first of so many findings in the detail of their check."""
-    return f" (and {finding_count - 1} more)" if finding_count > 1 else ""
+    return f" (and {format_count(finding_count - 1, 'more finding')})" if finding_count > 1 else ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ..history.verdict import NOT_TRIED, OutageRow
+from ..output.report.outage_rows import fold_repeated_details
 from ..output.report.time_format import format_back_after
 from ..util.columns import pad_columns
 from ..util.plurals import join_names
@@ -20,7 +21,7 @@ def print_outage_table(rows: Sequence[OutageRow]) -> None:
     lines = [("outage", "result", "back after", "")]
     lines += [
         (row["outage"], row["result"], format_back_after(row), row["detail"])
-        for row in rows
+        for row in fold_repeated_details(rows)
         if row["result"] != NOT_TRIED
     ]
     heads = pad_columns([(f"{outage} ", f"{result} ") for outage, result, _, _ in lines])

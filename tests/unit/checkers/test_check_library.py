@@ -70,8 +70,8 @@ def test_findings_can_merge_other_checks() -> None:
     check = findings.check("fine")
     assert check.verdict is Verdict.INVALID
     assert (
-        check.detail
-        == "key 'k' is not linearizable: no order explains the empty answer that client 1000 got from b1 (and 1 more)"
+        check.detail == "key 'k' is not linearizable: no order explains the empty answer that client 1000 got from b1"
+        " (and 1 more finding)"
     )
 
 

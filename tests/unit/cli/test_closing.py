@@ -221,6 +221,21 @@ def test_untried_outages_share_a_line(capsys):
     assert result.startswith("split") and untried == "not tried: 18 kinds, listed in the report (not in the campaign)"
 
 
+def test_table_gives_long_advice_once(capsys):
+    cause, remedy = "probably it subscribes once at startup", "subscribe after every connect, " * 2 + "or exempt it"
+    details = [f"{cause}; {remedy}", f"{cause}; {remedy}", f"{cause}; {remedy}. A fact", f"b2 is deaf; {remedy}"]
+    rows = [KindResult(f"kind {n}", "invalid", detail, remedy=remedy) for n, detail in enumerate(details)]
+    rows += [KindResult(f"crash {n}", "invalid", "it crashed; catch it", remedy="catch it") for n in range(2)]
+    print_outage_table([*map(asdict, rows)])
+    assert [line.partition("invalid")[2].strip() for line in capsys.readouterr().out.strip().splitlines()[1:]] == [
+        details[0],
+        "the same as for 'kind 0'",
+        "the same as for 'kind 0'. A fact",
+        "b2 is deaf; the same remedy as for 'kind 0'",
+        *["it crashed; catch it"] * 2,
+    ]
+
+
 def test_outages_with_one_cause_get_one_line_and_one_piece_of_advice(monkeypatch, capsys, tmp_path):
     """The first violation is a consequence of the crash, so its usual cause would mislead."""
     sentence = "b1 did not join; usual cause: it gives up; to fix: retry"

@@ -26,6 +26,7 @@ from ..story import Story, read_story
 from . import convergence, evidence
 from .cost_text import describe_degradations, describe_spending
 from .mishaps import describe_judged_share, mishap_table
+from .outage_rows import fold_repeated_details
 from .page import MAX_EVIDENCE_ROWS
 from .time_format import format_back_after
 
@@ -222,7 +223,8 @@ def _verdict_tables(verdict: VerdictDocument) -> list[TitledTable]:
     """Like the two functions below, this also returns the tables that are empty."""
     checks = [(check["name"], check_status(check), check["detail"]) for check in verdict["checks"]]
     outages = [
-        (row["outage"], row["result"], format_back_after(row), row["detail"]) for row in verdict.get("outages", ())
+        (row["outage"], row["result"], format_back_after(row), row["detail"])
+        for row in fold_repeated_details(verdict.get("outages", ()))
     ]
     return [
         ("Kinds of outage", ("Outage", "Result", "Back after", "Detail"), outages),

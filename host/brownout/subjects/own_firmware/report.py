@@ -18,6 +18,7 @@ from ...history.folder import TRIALS_FOLDER, TRIALS_KEY, load_history
 from ...history.stored_plan import StoredPlan
 from ...history.verdict import CheckDocument, VerdictDocument
 from ...output.report import convergence, incidents, page, svg, timelines
+from ...output.report.outage_rows import fold_repeated_details
 from ...output.report.time_format import format_back_after, format_duration
 from ...output.report_part import LiveSection, ReportPart
 from ...output.story import tell_story
@@ -51,7 +52,8 @@ def render_outage_report(folder: Path, verdict: VerdictDocument) -> str:
     """Returns the page. verdict: the contents of verdict.json."""
     run = Run(load_history(folder))
     checks = page.check_table_rows(_strip_crash_traces(verdict), run.history)
-    outages = [{**row, "back_after": format_back_after(row)} for row in verdict.get("outages", ())]
+    outage_rows = fold_repeated_details(verdict.get("outages", ()))
+    outages = [{**row, "back_after": format_back_after(row)} for row in outage_rows]
     if TRIALS_KEY in run.history.manifest:
         return page.render_run_page(
             FOLDER / "outage_trials.html",

@@ -34,7 +34,7 @@ def test_first_finding_is_earliest_in_time():
     findings.wrong("early", {"at_s": 2.0}, {"at_s": 3.0})
     findings.wrong("untimed", {"key": "k1"})
     check = findings.check("")
-    assert check.detail == "late (and 2 more)"
+    assert check.detail == "late (and 2 more findings)"
     assert check.first == {"detail": "early", "at_s": 3.0, "proof": [{"at_s": 2.0}, {"at_s": 3.0}]}
 
 

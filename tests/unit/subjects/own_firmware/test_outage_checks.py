@@ -223,7 +223,7 @@ def test_board_not_reporting_found_values_is_named() -> None:
     verdict, detail = verdicts_by_check(script)["remembers"]
     assert verdict == "unknown"
     assert detail.startswith("b1 acknowledged `site`, but no line reported its value after a restart"), detail
-    assert detail.endswith("(and 1 more)")
+    assert detail.endswith("(and 1 more finding)")
 
 
 def test_lost_boot_output_gives_unknown() -> None:

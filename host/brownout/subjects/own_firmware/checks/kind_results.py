@@ -6,7 +6,7 @@ Must not judge: it sorts the checks' findings by the outage that came before the
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, NamedTuple, cast
 
@@ -47,6 +47,7 @@ NOT_APPLICABLE = "not applicable"
 RESULTS = (NOT_APPLICABLE, "valid", NOT_TRIED, "unknown", "invalid")  # the worst last
 EVENT_SKEW_NS = 500_000_000  # events of the proxy are dated a little late
 ROUNDING_NS = 1_000_000  # the times of findings are rounded, so the last may lie after the end of the run
+PARTIAL_RECOVERY_CHECKS = frozenset(("still listens", "presence"))  # a board that fails them works, but is not back
 RECONNECT_REMEDY = "catch it and connect again"
 # Catching these would only hide a mistake. A TypeError is left out, since libraries raise it for a closed connection.
 PROGRAMMING_ERRORS = (
@@ -115,19 +116,27 @@ def summarise_outages(run: Run, checks: Sequence[Check]) -> list[OutageRow]:
     return build_outage_rows(find_kind_results(run, checks), under_test_config(run))
 
 
-def build_outage_rows(results: Iterable[KindResult], under_test: UnderTest) -> list[OutageRow]:
-    """The worst result of each kind, and a row for each kind that has none."""
+def list_planned_kinds(run: Run) -> list[str]:
+    """The campaign's kinds of outage, also those that `only` leaves out."""
+    return [name_outage(faults) for faults in group_into_outages(list_planned_faults(run))]
+
+
+def build_outage_rows(
+    results: Iterable[KindResult], under_test: UnderTest, planned_kinds: Collection[str] = ()
+) -> list[OutageRow]:
+    """The worst result of each kind, and a row for each usual or planned kind that has none."""
     worst: dict[str, KindResult] = {}
     for result in results:
         earlier = worst.get(result.outage, result)
         # The story of a trial tells its first violation, so a later one must be more than slower to replace it.
         is_repeat = result.result == "invalid" and earlier.severity[:-1] == result.severity[:-1]
         worst[result.outage] = earlier if is_repeat or earlier.severity > result.severity else result
-    for name in OUTAGE_KINDS:
+    for name in (*OUTAGE_KINDS, *planned_kinds):
         if reason := under_test.not_applicable.get(name):
             worst.setdefault(name, KindResult(name, NOT_APPLICABLE, reason))
-        reasons_by_count = {0: "not in the campaign", 1: "this run tries one kind"}
-        reason = reasons_by_count.get(len(under_test.chosen_kinds), "this run tries other kinds")
+        # A trial has only its own part of the campaign.
+        is_left_out = name in planned_kinds or under_test.is_trial
+        reason = "this run tries other kinds" if is_left_out else "not in the campaign"
         worst.setdefault(name, KindResult(name, NOT_TRIED, reason))
     return [
         cast("OutageRow", asdict(worst[name])) for name in (*OUTAGE_KINDS, *sorted(worst.keys() - OUTAGE_KINDS.keys()))
@@ -184,7 +193,8 @@ def _add_violations(
     fault_kinds = {record.kind for record in run.history.faults if from_ns <= record.at_ns < until_ns}
     fact = chip_facts.describe_likeliest_fact(run.history.manifest.get(chip_facts.MANIFEST_KEY, {}), fault_kinds)
     detail, cause, remedy = _explain_violations(run, result, violations, from_ns, until_ns)
-    if any(finding.get("rule") == Rule.NO_WEB_CALL for finding in violations.values()):
+    has_stopped_calling = any(finding.get("rule") == Rule.NO_WEB_CALL for finding in violations.values())
+    if has_stopped_calling or not PARTIAL_RECOVERY_CHECKS.isdisjoint(violations):
         result = replace(result, back_after_s=None)  # only its sign of work has come back
     return replace(result, result="invalid", detail=detail + fact, cause=cause, remedy=remedy)
 

@@ -21,7 +21,7 @@ from ....verdicts import build_verdict
 from .agreement import SETTLED_KEY
 from .blind_spots import BlindSpots
 from .comes_back import BACK_AFTER_KEY
-from .kind_results import NOT_TRIED, KindResult, build_outage_rows
+from .kind_results import NOT_TRIED, KindResult, build_outage_rows, list_planned_kinds
 from .trial_metrics import COMBINERS_BY_CHECK
 
 
@@ -68,7 +68,7 @@ class TrialVerdicts:
         # Only some trials have `order`, and the user's own check has to stay the last.
         merged.sort(key=lambda check: check.name not in RUN_HEALTH_CHECKS)
         self.checks = require_what_was_asked_for(run, merged)
-        self.rows = build_outage_rows(map(self._doubt_untested_partition, results), under_test)
+        self.rows = build_outage_rows(map(self._doubt_untested_partition, results), under_test, list_planned_kinds(run))
         self.notes += blind_spots.describe()
 
     def _skip_trial(self, kind: str, reason: str) -> KindResult:
