@@ -35,6 +35,7 @@ from .stored_metrics import StoredMetrics, align_definitions, read_row_metrics, 
 
 FOLDER = "folder"  # groups runs by the argument that named them
 MAX_GROUPS = 8
+CellsByGroup = dict[str, dict[str, list[Any]]]  # group -> cell -> (study, row) for each run
 
 
 class GroupingError(UsageError):
@@ -144,49 +145,30 @@ def _require_group_count(key: str, group_of_each_run: Sequence[str], other_keys:
 
 def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress) -> Groups:
     """Cells are matched by the keys that vary within a study. One that any group lacks is skipped."""
-    studies = {str(folder): open_study(folder) for folder in folders}
-    for folder, study in studies.items():
-        _require_results(folder, study)
+    studies = {str(folder): _open_study_with_results(folder) for folder in folders}
     own_metrics = {name: entry for study in studies.values() for name, entry in study.own_metrics.items()}
     main_metrics = list(dict.fromkeys(name for study in studies.values() for name in study.main_metrics))
     tables = {folder: _list_comparable_rows(study, own_metrics) for folder, study in studies.items()}
     varied_keys = list(dict.fromkeys(name for rows in tables.values() for name in _list_varied_keys(rows)))
-    key = key or (varied_keys[0] if len(varied_keys) == 1 else FIRMWARE)
-    if key not in (FOLDER, *varied_keys):
-        if key == FIRMWARE:
-            advice = f"choose with --by among {', '.join(varied_keys)}" if varied_keys else "name a second study"
-            raise GroupingError(
-                f"{folders[0]} has {'several settings' if varied_keys else 'nothing'} to compare", advice
-            )
-        raise UsageError(f"--by {key}: {folders[0]} does not vary it; it varies {', '.join(varied_keys) or 'nothing'}")
+    key = _choose_study_key(folders[0], key, varied_keys)
     cells_by_group = _sort_rows_into_cells(tables, key, varied_keys)
-    group_of_each_run = [name for name, cells in cells_by_group.items() for rows in cells.values() for _ in rows]
-    _require_group_count(key, group_of_each_run, varied_keys)
+    _require_group_count(key, _list_group_of_each_run(cells_by_group), varied_keys)
     skipped = _find_unmatched_cells(cells_by_group, varied_keys)
-    runs: list[StudiedRun] = []
-    for group, cells in cells_by_group.items():
-        for cell in (cell for cell in cells if cell not in skipped):
-            for folder, row in cells[cell]:
-                if row["folder"]:  # it may have to be measured again, which takes a while
-                    progress("reading runs", len(runs), sum(map(len, tables.values())))
-                metrics = read_row_metrics(folder, row, own_metrics)
-                runs.append(StudiedRun(group, cell, row["seed"], row["verdict"], metrics))
+    runs = _read_studied_runs(cells_by_group, skipped, own_metrics, progress)
     notes = align_definitions([run.metrics for run in runs], own_metrics)
     if like_metrics := set_servers_beside_log([run.metrics for run in runs]):
         main_metrics = list(dict.fromkeys([*like_metrics, *main_metrics]))
         notes.append(SERVER_NOTE)
     trials = {group: _join_by_seed(run for run in runs if run.group == group) for group in cells_by_group}
     are_heals_alike = len({study.has_quiet_heals for study in studies.values()}) == 1
-
-    # One cell that all groups have shows how they differ.
-    places = [cells[runs[0].cell][0] for cells in cells_by_group.values()]
-    differences = list_differences(list_study_setups([(studies[str(folder)], row) for folder, row in places]))
+    differences = _list_study_differences(studies, cells_by_group, runs[0].cell)
     return Groups(
         key, trials, skipped, own_metrics, main_metrics, notes, differences, are_heals_alike, last_folder=folders[-1]
     )
 
 
-def _require_results(folder: str, study: StoredStudy) -> None:
+def _open_study_with_results(folder: Path) -> StoredStudy:
+    study = open_study(folder)
     if not study.rows:
         raise UsageError(f"{folder} has no runs yet; repeat its `brownout sweep`")
     if all(row["verdict"] == FAILED for row in study.rows):
@@ -194,14 +176,53 @@ def _require_results(folder: str, study: StoredStudy) -> None:
             f"{folder} has nothing to compare, since none of its runs could be carried out; the first failed with:"
             f" {study.rows[0]['found']}"
         )
+    return study
 
 
-def _sort_rows_into_cells(
-    tables: Mapping[str, Sequence[Any]], key: str, varied_keys: Sequence[str]
-) -> dict[str, dict[str, list[Any]]]:
-    """Group -> cell -> (study, row) for each run. `key` chooses its group, and the other varied keys its cell."""
+def _choose_study_key(folder: Path, key: str | None, varied_keys: Sequence[str]) -> str:
+    """Unless the user has chosen a key, it is the only one that the study varies, or else the firmware."""
+    key = key or (varied_keys[0] if len(varied_keys) == 1 else FIRMWARE)
+    if key in (FOLDER, *varied_keys):
+        return key
+    if key != FIRMWARE:
+        raise UsageError(f"--by {key}: {folder} does not vary it; it varies {', '.join(varied_keys) or 'nothing'}")
+    if varied_keys:
+        advice = f"choose with --by among {', '.join(varied_keys)}"
+        raise GroupingError(f"{folder} has several settings to compare", advice)
+    raise GroupingError(f"{folder} has nothing to compare", "name a second study")
+
+
+def _list_group_of_each_run(cells_by_group: CellsByGroup) -> list[str]:
+    return [group for group, cells in cells_by_group.items() for rows in cells.values() for _row in rows]
+
+
+def _read_studied_runs(
+    cells_by_group: CellsByGroup, skipped: Container[str], own_names: Container[str], progress: Progress
+) -> list[StudiedRun]:
+    runs: list[StudiedRun] = []
+    run_count = len(_list_group_of_each_run(cells_by_group))
+    for group, cells in cells_by_group.items():
+        for cell in (cell for cell in cells if cell not in skipped):
+            for folder, row in cells[cell]:
+                if row["folder"]:  # it may have to be measured again, which takes a while
+                    progress("reading runs", len(runs), run_count)
+                metrics = read_row_metrics(folder, row, own_names)
+                runs.append(StudiedRun(group, cell, row["seed"], row["verdict"], metrics))
+    return runs
+
+
+def _list_study_differences(
+    studies: Mapping[str, StoredStudy], cells_by_group: CellsByGroup, shared_cell: str
+) -> list[Difference]:
+    """One cell that all groups have shows how they differ."""
+    first_rows = [cells[shared_cell][0] for cells in cells_by_group.values()]
+    return list_differences(list_study_setups([(studies[str(folder)], row) for folder, row in first_rows]))
+
+
+def _sort_rows_into_cells(tables: Mapping[str, Sequence[Any]], key: str, varied_keys: Sequence[str]) -> CellsByGroup:
+    """`key` chooses a run's group, and the other varied keys its cell."""
     cell_keys = [name for name in varied_keys if name != key]
-    cells_by_group: dict[str, dict[str, list[Any]]] = {}
+    cells_by_group: CellsByGroup = {}
     for folder, rows in tables.items():
         for row in rows:
             group = folder if key == FOLDER else str(row[key])
@@ -210,9 +231,7 @@ def _sort_rows_into_cells(
     return cells_by_group
 
 
-def _find_unmatched_cells(
-    cells_by_group: Mapping[str, Mapping[str, Any]], varied_keys: Sequence[str]
-) -> dict[str, str]:
+def _find_unmatched_cells(cells_by_group: CellsByGroup, varied_keys: Sequence[str]) -> dict[str, str]:
     """Cell -> why it is skipped. Raises UsageError if no cell is left."""
     all_cells = dict.fromkeys(cell for cells in cells_by_group.values() for cell in cells)
     skipped = {

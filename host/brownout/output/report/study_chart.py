@@ -68,25 +68,41 @@ def draw_study_chart(
 ) -> Markup:
     """method: what a point is, for the title's second line. neighbours: other charts' lines, for the same y axis."""
     points = [point for line in lines for point in (*line.points, *line.theory)]
-    scaled_points = [*points, *(point for line in neighbours for point in line.points)]
-    is_steep = all(map(_is_steep, (*lines, *neighbours))) and all(point.y > 0 for point in points)  # a formula may be 0
     place_x, x_ticks = _choose_x_axis([point.x for point in points])
-    y_scale = _choose_y_scale(scaled_points, is_steep)
-    x_label += LOGARITHMIC_NOTE if isinstance(place_x, AxisScale) and place_x.is_logarithmic else ""
-    has_categories = any(isinstance(point.x, str) for point in points)
-    parts, labels = [], []
+    if isinstance(place_x, AxisScale) and place_x.is_logarithmic:
+        x_label += LOGARITHMIC_NOTE
+    y_scale = _choose_shared_y_scale(lines, neighbours)
+    parts = []
     for index, line in enumerate(lines):
-        if line.theory and line.theory not in (earlier.theory for earlier in lines[:index]):
-            curve = sorted((place_x(point.x), y_scale(point.y)) for point in line.theory)
-            # Categories have nothing between them, so each gets a short line of its own.
-            dashes = [[(x - X_INSET, y), (x + X_INSET, y)] for x, y in curve]
-            pieces = dashes if has_categories or len(curve) == 1 else [curve]
-            parts += [svg.polyline(piece, f"s{index} model", "theory") for piece in pieces]
+        parts += _draw_theory(lines, index, place_x, y_scale)
         dodge = DODGE * (index - (len(lines) - 1) / 2)  # so that intervals do not hide each other
         parts += _draw_line(line, index, [place_x(point.x) + dodge for point in line.points], y_scale)
-        labels += [(place_x(point.x), y_scale(point.y), point.marks) for point in line.points if point.marks]
-    parts += _draw_labels(labels)
+    marked_points = [point for line in lines for point in line.points if point.marks]
+    parts += _draw_labels([(place_x(point.x), y_scale(point.y), point.marks) for point in marked_points])
     return _frame_chart(lines, parts, [(place_x(tick), tick) for tick in x_ticks], y_scale, x_label, y_label, method)
+
+
+def _choose_shared_y_scale(lines: Sequence[ChartLine], neighbours: Sequence[ChartLine]) -> AxisScale:
+    points = [point for line in lines for point in (*line.points, *line.theory)]
+    is_steep = all(map(_is_steep, (*lines, *neighbours))) and all(point.y > 0 for point in points)  # a formula may be 0
+    return _choose_y_scale([*points, *(point for line in neighbours for point in line.points)], is_steep)
+
+
+def _draw_theory(
+    lines: Sequence[ChartLine], index: int, place_x: Callable[[Any], float], y_scale: AxisScale
+) -> list[Markup]:
+    """That of one line, unless an earlier line has the same."""
+    theory = lines[index].theory
+    if not theory or theory in (earlier.theory for earlier in lines[:index]):
+        return []
+    curve = sorted((place_x(point.x), y_scale(point.y)) for point in theory)
+    pieces = [curve]
+
+    # Categories have nothing between them, so each gets a short line of its own.
+    has_categories = any(isinstance(point.x, str) for line in lines for point in (*line.points, *line.theory))
+    if has_categories or len(curve) == 1:
+        pieces = [[(x - X_INSET, y), (x + X_INSET, y)] for x, y in curve]
+    return [svg.polyline(piece, f"s{index} model", "theory") for piece in pieces]
 
 
 def _is_steep(line: ChartLine) -> bool:
