@@ -7,7 +7,7 @@ import math
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, cached_property
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -24,9 +24,12 @@ from ...errors import UsageError
 from ...execution.recording.firmware import PACKAGE, refuse_outdated
 from ...execution.recording.rerun_command import format_command, rerun_argv
 from ...history.runs import BUNDLED_FIRMWARE
+from ...history.stand_ins import StandIns
 from ...history.study_folder import BOARDS, FIRMWARE, RIG
+from ...labs.run_part import RunPart
 from ...measuring.comparing.measuring_code import hash_measuring_code
 from ...measuring.metrics.metric_table import METRICS, metric_label
+from ...runner.rig_secrets import list_rig_secrets
 from ...util import resources
 from ...util.toml_reader import TomlTable, spelling_hint
 from .theory import apply_formulas
@@ -81,11 +84,26 @@ class Study:
     force: bool = False
     trust_switches: bool = False
 
+    @cached_property
+    def stand_ins(self) -> StandIns:
+        """One table for all cells, so that those which differ only in a secret can still be told apart."""
+        places: dict[str, str] = {}
+        names = set()
+        for cell in self.cells:
+            secrets = RunPart.of(cell.campaign.subject).find_secrets()
+            places |= list_rig_secrets(cell.rig) | secrets.places
+            names |= {secrets.names, cell.campaign.name}
+        return StandIns().add(places, " ".join(sorted(names)))
+
+    def mask_settings(self, cell: Cell) -> dict[str, Any]:
+        """The cell's settings as they may be stored or shown."""
+        return {key: self.stand_ins.mask(value, key.rpartition(".")[2]) for key, value in cell.settings.items()}
+
     def rerun_command(self, cell: Cell, seed: int) -> str:
         argv = [*rerun_argv(self.campaign_name, cell.rig_name, seed), *cell.rig.place.cli_args]
         argv += ["--trust-switches"] if self.trust_switches else []
         argv += ["--force"] if self.force else []
-        return format_command([*argv, *settings_arguments(cell.settings)], cell.firmware)
+        return format_command([*argv, *settings_arguments(self.mask_settings(cell))], cell.firmware)
 
 
 def plan_study(

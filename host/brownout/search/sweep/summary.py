@@ -40,7 +40,6 @@ from ...history.study_folder import (
     write_run_tables,
     write_table,
 )
-from ...labs.run_part import RunPart
 from ...measuring.comparing.run_summary import (
     list_main_metrics,
     metric_label,
@@ -118,7 +117,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: D
     campaign, _ = fit_campaign_to_rig(cell.campaign, cell.rig)
     values = {
         key: parse_setting_quantity(key, value) if type(value) in (int, float, str) else format_setting_value(value)
-        for key, value in cell.settings.items()
+        for key, value in study.mask_settings(cell).items()
     }
     load_code_of(campaign)
     own_metrics = {
@@ -134,7 +133,7 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: D
     return {
         "values": {**values, FIRMWARE: str(cell.firmware or BUNDLED_FIRMWARE), RIG: cell.rig_name},
         BOARDS: campaign.boards,
-        SETUP_KEY: _describe_setup(cell),
+        SETUP_KEY: _describe_setup(study, cell),
         "notes": [*cell.notes, *(f"{factor:g} times as slow, as measured" for factor in sorted(measured_factors))],
         "verdicts": dict(Counter(row.verdict for row in rows)),
         "unexpected": dict(Counter(row.verdict for row in surprises)),
@@ -156,8 +155,8 @@ def _summarise_cell(study: Study, cell: Cell, rows: Sequence[RunRow], demands: D
     }
 
 
-def _describe_setup(cell: Cell) -> dict[str, Any]:
-    entries = record_campaign(RunPart.of(cell.campaign.subject).find_secrets().mask(cell.campaign))
+def _describe_setup(study: Study, cell: Cell) -> dict[str, Any]:
+    entries = record_campaign(study.stand_ins.mask(cell.campaign))
     firmware_hash = hash_files(list_firmware_files(cell.firmware))
     return entries | {RIG: cell.rig_name, FIRMWARE: str(cell.firmware or ""), BOARDS: [{FIRMWARE: firmware_hash}]}
 
