@@ -7,17 +7,17 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ..measuring.comparing import limits
-from ..measuring.comparing.findings import pick_family_rows
+from ..measuring.comparing.findings import list_undecided
 from ..measuring.comparing.run_setups import select_unlike
-from ..output.report.comparison_text import name_row, name_some
+from ..output.report.comparison_text import name_families
 from ..util.plurals import join_names
 
 DOUBT_PHRASES = {
-    limits.LOOKS_WORSE: "too little was measured to tell whether these are within the limit",
-    limits.MORE_CASES: "the candidate has many cases of these, and the baseline too few to compare",
-    limits.UNFINISHED: "these often did not finish in the candidate, so they may have risen by more than is shown",
-    limits.NOT_MEASURED: "the candidate did not measure these",
-    limits.MAY_HAVE_DOUBLED: "too little was measured to rule out that these have doubled",
+    limits.LOOKS_WORSE: "{names} came out more than {limit} worse, with too little data to put that down to luck",
+    limits.MORE_CASES: "the candidate has many cases of {names}, and the baseline too few to compare",
+    limits.UNFINISHED: "{names} often did not finish in the candidate, and so may have risen by more than is shown",
+    limits.NOT_MEASURED: "the candidate did not measure {names}",
+    limits.MAY_HAVE_DOUBLED: "too little was measured to rule out a doubling of {names}",
 }
 
 
@@ -41,7 +41,9 @@ def judge_comparison(document: Mapping[str, Any]) -> GateResult:
     if failing_groups := _find_groups_with_more(document, "invalid"):
         exit_code, line = 1, f"REGRESSION: a larger share of the runs is invalid in {', '.join(failing_groups)}"
     elif regressions:
-        exit_code, line = 1, f"REGRESSION above {limit_text}: {_name_some(document, regressions)}"
+        exit_code, line = 1, f"REGRESSION above {limit_text}: {name_families(document, regressions)}"
+        if list_undecided(document["metrics"], bool(document["differences"])):
+            line += "; no other family is clearly beyond that limit"
     elif unlike:
         aspects = join_names([difference["aspect"] for difference in unlike])
         return GateResult(3, f"UNKNOWN: these runs were not measured alike; they differ in their {aspects}")
@@ -66,7 +68,15 @@ def _explain_doubts(document: Mapping[str, Any]) -> str | None:
     if not doubt:
         return None
     doubted_rows = [row for row in document["metrics"] if row["doubt"] == doubt]
-    return f"{DOUBT_PHRASES[doubt]}: {_name_some(document, doubted_rows)}"
+    names, limit_text = name_families(document, doubted_rows), f"{document['limit_percent']:g} %"
+    reason = DOUBT_PHRASES[doubt].format(names=names, limit=limit_text)
+
+    # The reader wonders why the other families that could not be told do not stand in the way.
+    named = {(row["group"], row["family"]) for row in doubted_rows}
+    others = [row for row in list_undecided(document["metrics"], False) if (row["group"], row["family"]) not in named]
+    if others and not any(row["doubt"] for row in others):
+        reason += "; the other undecided families only scatter, which blocks no pass"
+    return reason
 
 
 def _explain_verdicts(document: Mapping[str, Any]) -> str | None:
@@ -94,11 +104,6 @@ def _explain_lack_of_samples(document: Mapping[str, Any]) -> str | None:
     return None
 
 
-def _name_some(document: Mapping[str, Any], rows: Sequence[Mapping[str, Any]]) -> str:
-    """Names one metric for each family."""
-    return name_some([name_row(document, row) for row in pick_family_rows(rows)])
-
-
 def _list_caveats(document: Mapping[str, Any], exit_code: int) -> list[str]:
     rows_by_caveat: dict[str, list[Mapping[str, Any]]] = defaultdict(list)
     for row in document["metrics"]:
@@ -106,7 +111,7 @@ def _list_caveats(document: Mapping[str, Any], exit_code: int) -> list[str]:
             rows_by_caveat["not judged, since the check does not say which way is `better`"].append(row)
         elif not exit_code and _is_marked(row) and not limits.is_unchanged(row):
             rows_by_caveat["a regression could hide in these, which are uncertain or only bounds"].append(row)
-    return [f"{caveat}: {_name_some(document, rows)}" for caveat, rows in rows_by_caveat.items()]
+    return [f"{caveat}: {name_families(document, rows)}" for caveat, rows in rows_by_caveat.items()]
 
 
 def _is_marked(row: Mapping[str, Any]) -> bool:

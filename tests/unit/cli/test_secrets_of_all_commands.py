@@ -14,7 +14,9 @@ from brownout.cli import main
 from brownout.history.folder import load_history
 from brownout.history.stand_ins import STAND_IN, StandIns
 from brownout.history.stored_program import read_stored_program
-from cli_runner import run_brownout
+from brownout.measuring.comparing.run_setups import Setup, list_differences
+from cli_runner import run_brownout, run_in_process
+from served_pages import send_http_request, serve_runs
 
 MARK = "MARKED"
 ENDLESS = {"serve"}  # it sends only what is in the run's folder, which is searched
@@ -204,3 +206,53 @@ def test_outputs_mask_what_an_earlier_release_has_kept(tmp_path, monkeypatch, ca
     assert {".csv", ".parquet", ".json"} <= {path.suffix for path in outputs}
     assert find_marks(outputs, tmp_path / "scratch") == []
     assert MARK not in "".join(capsys.readouterr())
+
+
+@pytest.fixture
+def wordy_folder(tmp_path, monkeypatch):
+    monkeypatch.setenv("BROWNOUT_WIFI_PASSWORD", f"{MARK}-of-the-environment")
+    (tmp_path / "app").mkdir()
+    (tmp_path / "app" / "main.py").write_text(WORDY_PROGRAM.format(word=f"{MARK}-wifi"))
+    (tmp_path / "wordy.toml").write_text(WORDY_CAMPAIGN)
+    return tmp_path
+
+
+def set_secrets(*tokens):
+    """Options that give a secret in each way: in a file, as itself, and as one that the rig or the project states."""
+    files = ",".join(f"""{{"config.py"="TOKEN = '{MARK}-{token}'"}}""" for token in tokens)
+    settings = f"files={files}", f"secrets=[{MARK}-named]", f"web_answer={MARK}-of-the-environment {MARK}-wifi"
+    return [part for setting in settings for part in ("--set", f"under_test.{setting}")]
+
+
+def assert_nothing_is_marked(folder, results):
+    assert not any(MARK in result.stdout + result.stderr for result in results)
+    assert find_marks([path for path in folder.rglob("*") if path.parent.name != "app"], folder / "scratch") == []
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.rest
+def test_study_that_varies_a_secret_stores_none_and_keeps_its_cells_apart(wordy_folder):
+    arguments = "sweep", "wordy.toml", "--rig", "sim", "--seeds", "1", "--jobs", "1", "--out", "study"
+    swept = run_in_process(*arguments, *set_secrets("one", "two"), folder=wordy_folder)
+    compared = run_in_process("compare", "study", folder=wordy_folder)
+    assert re.search(r"\ndiffers .*under_test\.files\.config\.py", compared.stdout), compared.stderr
+    assert_nothing_is_marked(wordy_folder, [swept, compared])
+
+
+@pytest.mark.needs("micropython")
+@pytest.mark.long
+def test_secret_given_by_set_reaches_no_manifest_list_or_comparison(wordy_folder):
+    arguments = "run", "wordy.toml", "--rig", "sim", "--seed", "1", "--out"
+    results = [run_in_process(*arguments, name, *set_secrets(name), folder=wordy_folder) for name in ("one", "other")]
+    results.append(run_in_process("compare", "one", "other", folder=wordy_folder))
+    assert re.search(r"\ndiffers .*under_test\.files\.config\.py", results[-1].stdout)
+    with serve_runs(wordy_folder / "one", state_dir=wordy_folder) as urls:
+        listed = send_http_request(urls["runs"])[1]
+    assert "under_test.secrets=" in listed and MARK not in listed
+    assert_nothing_is_marked(wordy_folder, results)
+
+
+def test_comparison_shows_no_text_that_an_earlier_release_has_kept():
+    plans = [{"under_test": {"files": {"config.py": f"KEY = '{MARK}{size}'"}, "every_s": size}} for size in (1, 2)]
+    (difference,) = list_differences([Setup({}, plan) for plan in plans])
+    assert difference["detail"] == "under_test.files.config.py, under_test.every_s 1 against 2"

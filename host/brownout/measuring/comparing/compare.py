@@ -22,7 +22,6 @@ from .run_summary import summarise_runs
 
 MIN_PAIRED_SHARE = 2 / 3  # of the values of either side; with fewer pairs, all values are compared without pairing
 TYPICAL_DIGITS = 4  # those that are shown, so that a row's change is exactly that of its two values
-RARE_SHARE = 1 / 5  # a metric is rare if no more of the runs have it
 CHANGE_KEYS = ("shift", "percent", "low", "high", "chance")  # of a row
 Values = Mapping[Hashable, Figure]  # in order; values with the same key make a pair
 
@@ -110,8 +109,7 @@ def _compare_with_baseline(groups: Groups, group: str, are_nights: bool) -> list
             description = {"metric": name, "cell": cell, "group": group, "better": metric.better, "unit": unit}
             description |= {"family": metric.family, "words": metric.words}
             change = _measure_change(before, after, over != RUN, metric.linear_share)
-            is_rare = max(len(before), len(after)) <= RARE_SHARE * len(baseline)
-            rows.append({**description, "over": over, "is_rare": is_rare, **change})
+            rows.append({**description, "over": over, **change})
     return rows
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from operator import itemgetter
 from statistics import NormalDist
 from typing import Any, NamedTuple
 
@@ -35,7 +36,11 @@ POWER_QUANTILE = 0.84  # so many more standard errors decide a question in four 
 
 
 class Finding(NamedTuple):
-    """sort: one of SORTS. other_rows: the family's other parts and cells of which the same holds."""
+    """A clear change in one family of metrics, which a comparison tells in one line.
+
+    sort: one of SORTS. row: the one that speaks best for the family.
+    other_rows: the family's other parts and cells of which the same holds.
+    """
 
     sort: str
     row: Row
@@ -43,8 +48,12 @@ class Finding(NamedTuple):
 
 
 class Effort(NamedTuple):
-    """What each side needs in addition. One of the two is 0. is_minimum: it only makes a test possible."""
+    """The further runs or minutes that each side needs to decide a row. One of the two is 0.
 
+    is_minimum: they only make a test possible.
+    """
+
+    row: Row
     run_count: int
     minutes: int
     is_minimum: bool
@@ -155,15 +164,24 @@ def _estimate_growth(row: Row) -> float | None:
     return float((NORMAL_QUANTILE + POWER_QUANTILE) * error / row["allowed"]) ** 2 if row["allowed"] else None
 
 
+def _round_effort(amount: float, is_minimum: bool) -> int:
+    """An estimate is rough, so it is rounded up to its first digit."""
+    count = max(1, math.ceil(round(amount, 6)))
+    step = 1 if is_minimum else 10 ** (len(str(count)) - 1)
+    return int(step * math.ceil(count / step))
+
+
 def estimate_effort(document: Mapping[str, Any], rows: Sequence[Row]) -> Effort | None:
-    """What would decide these rows: longer runs, if those have samples of all of them, and else more runs."""
+    """For the row that needs most: longer runs, if those have samples of all these rows, and else more runs."""
     growths = [(growth, row) for row in rows if (growth := _estimate_growth(row)) is not None]
     if not growths:
         return None
-    is_minimum = any(row["low"] is None for _growth, row in growths)
     if document["nights"] and all(row["over"] != RUN for _growth, row in growths):
-        growth = max(growth for growth, _row in growths)
-        return Effort(0, max(1, math.ceil((growth - 1) * document["nights"]["length_s"] / 60)), is_minimum)
+        growth, row = max(growths, key=itemgetter(0))
+        minutes, is_minimum = (growth - 1) * document["nights"]["length_s"] / 60, row["low"] is None
+        return Effort(row, 0, _round_effort(minutes, is_minimum), is_minimum)
     run_count = min(document["sizes"].values())
-    needed_count = max(growth * run_count if row["over"] == RUN else MIN_VALUES for growth, row in growths)
-    return Effort(max(1, math.ceil(round(needed_count, 6)) - run_count), 0, is_minimum)
+    needed_counts = [(growth * run_count if row["over"] == RUN else MIN_VALUES, row) for growth, row in growths]
+    needed_count, row = max(needed_counts, key=itemgetter(0))
+    is_minimum = row["low"] is None or row["over"] != RUN
+    return Effort(row, _round_effort(needed_count - run_count, is_minimum), 0, is_minimum)

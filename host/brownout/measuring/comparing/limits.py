@@ -1,7 +1,8 @@
 """Holds one row of a comparison against the limit: it is no worse, worse, or cannot be told.
 
 Some metrics scatter so much that no affordable number of runs can tell a fifth, however sound the firmware is. So one
-that cannot be told stands in the way of a pass only if there is a reason to doubt it.
+that cannot be told stands in the way of a pass only if there is a reason to doubt it. What is tolerated in a
+metric stands in its row of metric_table.py; no rule here may single one out.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from typing import Any
 
 from ...checkers.analysis.run.own_metrics import HIGHER
 from ...checkers.analysis.stats.confidence import CONFIDENCE, MIN_VALUES
-from ..metrics.metric_table import EXTREME, FAULT, RUN, STRIKING_RATIO, Metric, name_statistic, split_kind_metric
+from ..metrics.metric_table import FAULT, RUN, STRIKING_RATIO, Luck, Metric
 
 DEFAULT_LIMIT_PERCENT = 20.0  # what the output shows without `--fail-above`
 FALSE_ALARM_CHANCE = 1 - CONFIDENCE
@@ -35,13 +36,10 @@ def hold_against_limit(row: Row, metric: Metric, limit_percent: float, is_on_boa
     is_beyond = find_worsening(row) > allowed
     if is_beyond and row["moved"]:
         return {"result": WORSE, "doubt": None, "allowed": allowed}
-    doubt = (
-        LOOKS_WORSE
-        if is_beyond and not _may_be_luck(row, metric, allowed, limit_percent)
-        else _doubt_cases(row, metric)
-    )
-    if not doubt and _may_have_doubled(row, metric, allowed):
-        doubt = MAY_HAVE_DOUBLED
+    if is_beyond and not _may_be_luck(row, metric.luck, allowed):
+        doubt: str | None = LOOKS_WORSE
+    else:
+        doubt = _doubt_cases(row, metric) or _doubt_doubling(row, metric, allowed)
     is_within = is_unchanged(row) or _bound_worsening(row)[1] <= allowed
     return {"result": NO_WORSE if is_within and not doubt else CANNOT_BE_TOLD, "doubt": doubt, "allowed": allowed}
 
@@ -80,57 +78,45 @@ def _bound_worsening(row: Row) -> tuple[float, float]:
 
 def _find_worsening_at(row: Row, ratio: float) -> float:
     """That of a candidate which is so many times as bad as the baseline."""
+    if ratio == math.inf:  # even for a baseline of 0
+        return math.inf
     return float(abs(row["before"]["typical"]) * (1 - 1 / ratio if row["better"] == HIGHER else ratio - 1))
 
 
-def _may_be_luck(row: Row, metric: Metric, allowed: float, limit_percent: float) -> bool:
-    """For a row that is beyond the limit: whether that is known to be within the usual scatter."""
-    least, has_interval = _bound_worsening(row)[0], row["low"] is not None
+def _may_be_luck(row: Row, luck: Luck, allowed: float) -> bool:
+    """For a row that is beyond the limit: whether that is within the usual scatter of its metric."""
+    least = _bound_worsening(row)[0]
     if is_significant(row) or least > allowed:
         return False
-
-    # A few slow cases can move a tail, the metric of one kind of fault, or one that few runs have.
-    if (metric.part_of or (row["is_rare"] and not has_interval)) and _are_most_pairs_within(row, limit_percent):
-        return True
-    if metric.sampled == EXTREME:
-        if not has_interval and not row["paired"]:
-            return True  # the longest times of different faults cannot be compared; their tail is tested instead
-    elif not has_interval or (row["over"] != RUN and row["metric"] == name_statistic(metric.part_of)):
-        return False  # too few samples show no scatter, and a single run has few of its tails
-    return find_worsening(row) < _find_worsening_at(row, STRIKING_RATIO if least > 0 else metric.luck_ratio)
-
-
-def _are_most_pairs_within(row: Row, limit_percent: float) -> bool:
-    """Of the pairs of runs. Those with equal values do not count, since the change may not have reached them."""
-    if row["over"] != RUN or not row["paired"]:
-        return False
-    sign = -1 if row["better"] == HIGHER else 1
-    pairs = [(old, new) for old, new in zip(*row["values"].values(), strict=True) if old != new]
-    return 2 * sum(sign * (new - old) <= limit_percent / 100 * abs(old) for old, new in pairs) > len(pairs)
+    if row["low"] is None:
+        ratio = luck.few_pairs if row["paired"] else luck.few_unpaired
+    else:
+        ratio = luck.over_runs if row["over"] == RUN else luck.within_run
+    if least > 0:  # the whole interval says that it got worse
+        ratio = min(ratio, STRIKING_RATIO)
+    return find_worsening(row) < _find_worsening_at(row, ratio)
 
 
 def _doubt_cases(row: Row, metric: Metric) -> str | None:
     """Whether the two sides have such different cases that their values say too little."""
     old_count, new_count = (len(row["values"][side]) for side in ("before", "after"))
-    # Other seeds may draw other kinds of fault, and earlier releases lack some tails.
-    if metric.part_of and row["over"] != FAULT:
-        return None
-    if not new_count:
-        is_expected = old_count >= MIN_VALUES or not metric.figure  # a check reports its metrics in every run
-        return NOT_MEASURED if is_expected and row["over"] != FAULT else None
-
-    # The boards are left behind far more often, and there is nothing to compare their times with.
-    if row["over"] == FAULT and old_count < MIN_VALUES and new_count >= max(MIN_NEW_CASES, MIN_CASE_RATIO * old_count):
-        return MORE_CASES
-    return UNFINISHED if old_count and metric.sampled != EXTREME and is_cut_short(row, "after") else None
+    if row["over"] == FAULT:
+        # The boards are left behind far more often, and there is nothing to compare their times with.
+        if old_count < MIN_VALUES and new_count >= max(MIN_NEW_CASES, MIN_CASE_RATIO * old_count):
+            return MORE_CASES
+    elif metric.is_detail:
+        return None  # other seeds may draw other cases, and the whole metric has them all
+    elif not new_count and (old_count >= MIN_VALUES or not metric.figure):  # a check reports its metrics in every run
+        return NOT_MEASURED
+    return UNFINISHED if old_count and new_count and is_cut_short(row, "after") else None
 
 
-def _may_have_doubled(row: Row, metric: Metric, allowed: float) -> bool:
+def _doubt_doubling(row: Row, metric: Metric, allowed: float) -> str | None:
     """Between single runs with different faults, luck can hide a doubling. A pass has to rule that out."""
-    has_too_few_samples = split_kind_metric(row["metric"]) or (metric.part_of and row["low"] is None)
-    if row["over"] == RUN or row["paired"] or has_too_few_samples:
-        return False
-    return _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, metric.doubled_ratio))
+    if row["over"] == RUN or row["paired"] or (metric.is_detail and row["low"] is None):
+        return None
+    is_possible = _bound_worsening(row)[1] > max(allowed, _find_worsening_at(row, metric.luck.hidden))
+    return MAY_HAVE_DOUBLED if is_possible else None
 
 
 def is_beyond_limit(row: Row) -> bool:

@@ -27,7 +27,7 @@ from ...protocols.registry import DEFAULT_PROTOCOLS
 from ...subject_table import FOLDER_BY_TABLE
 from ...util.plurals import format_count, join_names
 
-FIRMWARE, CAMPAIGN = "firmware", "campaign"  # all other aspects are part of the measurement
+FIRMWARE, SETTINGS, CAMPAIGN = "firmware", "settings", "campaign"  # all other aspects are part of the measurement
 # Aspect -> its tables and keys. The others belong to CAMPAIGN.
 KEYS_BY_ASPECT = {
     "rig": ("network", "sites", "sim", "chance"),
@@ -35,7 +35,8 @@ KEYS_BY_ASPECT = {
     "load": ("workload", "operation", "load"),
     "faults": ("fault", "nemesis", "churn", "outages", "wait", "step", "leading"),
     "protocols": ("campaign.protocols",),
-    FIRMWARE: ("timing", "bounds", "protocol", FILES, *FOLDER_BY_TABLE),
+    FIRMWARE: (FILES,),
+    SETTINGS: ("timing", "bounds", "protocol", *FOLDER_BY_TABLE),
 }
 CHOSEN_KEYS = ("campaign", "seed", "rig", "firmware")  # of a manifest; its other keys say how the run went
 MAX_NAMED_KEYS, MAX_VALUE_LENGTH = 6, 60
@@ -85,7 +86,7 @@ def list_differences(setups: Sequence[Setup]) -> list[Difference]:
 
 def select_unlike(differences: Sequence[Difference]) -> list[Difference]:
     """Those that change the measurement itself."""
-    return [difference for difference in differences if difference["aspect"] not in (FIRMWARE, CAMPAIGN)]
+    return [difference for difference in differences if difference["aspect"] not in (FIRMWARE, SETTINGS, CAMPAIGN)]
 
 
 def have_like_heals(setups: Iterable[Setup]) -> bool:
@@ -150,8 +151,12 @@ def _has_recorded_faults(setup: Setup) -> bool:
 def _read_planned_tables(setup: Setup, other: Setup) -> dict[str, Any]:
     """The campaign's tables as far as a plan has them, for the runs of releases that did not record them."""
     plan, other_load = setup.plan, other.plan.get("workload", {})
-    names = ("timing", "checks", "network", "sim", *FOLDER_BY_TABLE)
-    return {name: plan.get(name) for name in names} | {
+    tables = {name: plan.get(name) for name in ("timing", "checks", "network", "sim")}
+
+    # Such a release may have stored the secrets in a subject's texts, so these are compared but never shown.
+    for key, value in flatten_tables({name: plan.get(name) for name in FOLDER_BY_TABLE}).items():
+        tables[key] = value if isinstance(value, int | float) else digest_value(value)
+    return tables | {
         "campaign": {"protocols": sorted(setup.manifest.get("protocols", DEFAULT_PROTOCOLS))},
         # A release that lacks a key of the load does what 0 asks for.
         "workload": {name: value for name, value in plan.get("workload", {}).items() if value or name in other_load},

@@ -26,9 +26,14 @@ from ..degradation.costs import measure_costs, summarise_costs
 from ..metrics.figures import RunFigures
 from ..metrics.kind_metrics import summarise_faults
 from ..metrics.metric_table import (
+    METRICS,
+    RECEIVED,
+    SENT,
+    SENT_PER_UPDATE,
     STALENESS_DELAYS_MS,
     TAIL_PERCENTILES,
     find_metric,
+    has_distribution,
     is_part_metric,
     list_kind_metrics,
     list_statistics,
@@ -40,12 +45,7 @@ from .earlier_summaries import LATER_METRICS, list_earlier_samples
 
 # What a study or a comparison shows first, after the metrics of the user's own check.
 MAIN_METRICS = ("spread_ms", "recovery_ms", "store_catch_up_ms", "log_catch_up_ms", "downtime_ms")
-METRICS_WITH_DISTRIBUTION = ("store_catch_up_ms", "own_spread_ms")  # besides those with further statistics
-SENT_METRICS = ("messages_sent", "bytes_sent", "messages_sent_per_s", "bytes_sent_per_s")
-PER_UPDATE_METRICS = ("messages_per_update", "bytes_per_update")
 MAX_MISSING_SHARE = 0.05  # of the updates; if more were not reported, a cost per update is uncertain
-RECEIVED_METRICS = ("messages_received", "bytes_received")
-COST_METRICS = ("repair_interval_ms", "copies_per_board", "redundancy", "bytes_per_decision")
 # A user's check may report a metric under one of these names, since they came later. It then replaces Brownout's.
 UNRESERVED_METRICS = (
     *("spread_ms", "spread_mean_ms", "spread_p90_ms", "spread_p99_ms", "fault_spread_ms"),
@@ -83,14 +83,21 @@ def summarise_run(
     metrics |= summarise_faults(figures.study_fault_rows, figures.main_downtime)
     metrics |= summarise_costs(costs or measure_costs(figures.run))
     if traffic:
-        is_estimate = "kinds" in traffic  # from the boards' recordings, each of which lacks its last moments
-        metrics |= {name: _mark(traffic[name], traffic["unknown"]) for name in (*COST_METRICS, *SENT_METRICS)}
         lacks_updates = store is not None and missing_update_count > MAX_MISSING_SHARE * len(store.holdings.updates)
-        metrics |= {name: _mark(traffic[name], traffic["unknown"] or lacks_updates) for name in PER_UPDATE_METRICS}
-        metrics |= {name: _mark(traffic[name], is_estimate) for name in RECEIVED_METRICS}
+        metrics |= _summarise_traffic(traffic, lacks_updates)
     elif nodes := node_metrics(figures.run.history):
         metrics["messages_sent"] = Figure(nodes["nodes"]["messages"])
     return {name: round_figure(figure) for name, figure in metrics.items() if figure}
+
+
+def _summarise_traffic(traffic: Mapping[str, Any], lacks_updates: bool) -> dict[str, Figure | None]:
+    is_uncertain = {
+        SENT: traffic["unknown"],
+        SENT_PER_UPDATE: traffic["unknown"] or lacks_updates,
+        RECEIVED: "kinds" in traffic,  # from the boards' recordings, each of which lacks its last moments
+    }
+    sources = {name: metric.counted_from for name, metric in METRICS.items() if metric.counted_from}
+    return {name: _mark(traffic[name], is_uncertain[source]) for name, source in sources.items()}
 
 
 def round_figure(figure: Figure) -> Figure:
@@ -128,7 +135,7 @@ def list_distributions(figures: RunFigures) -> dict[str, Measure]:
     """Metric -> the quantiles of its samples. Those that did not finish are None, and come last."""
     distributions = {}
     for name, values in figures.study_samples.items():
-        if values and (name in METRICS_WITH_DISTRIBUTION or list_statistics(name)):
+        if values and has_distribution(name):
             finished_ms = sorted(round(value.ms, 2) for value in values if not value.is_unfinished)
             distributions[name] = {
                 "quantiles": pick_quantiles([*finished_ms, *[None] * (len(values) - len(finished_ms))])

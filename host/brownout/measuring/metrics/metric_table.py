@@ -6,6 +6,7 @@ it gates. Must not measure.
 
 from __future__ import annotations
 
+import math
 import re
 from dataclasses import dataclass, replace
 from functools import cache
@@ -35,6 +36,8 @@ ERASES, JOURNAL, MEMORY, SUSPICIONS = "erases", "journal", "memory", "suspicions
 COSTS = (LATENCY, SPREAD, MESSAGES, ERASES, JOURNAL, MEMORY, TRAFFIC, SUSPICIONS)
 STALENESS_DELAYS_MS = (10, 100, 1000)
 TAIL_PERCENTILES = (90, 99)
+# What a metric of the run's traffic is counted from, which says when it is uncertain.
+SENT, SENT_PER_UPDATE, RECEIVED = "sent", "sent per update", "received"
 # A unit -> a change that is too small to matter, whatever its percentage. A share has no unit.
 TOLERANCES = {"ms": 0.5, "per second": 0.1, "per minute": 0.2, "per hour": 10.0, "bytes": 64.0, "": 0.002}
 TOLERANCES_ON_BOARDS = TOLERANCES | {"ms": 5.0}  # two runs on boards differ by that much whatever they run
@@ -73,6 +76,29 @@ FAMILIES = {
 # fmt: on
 
 
+class Luck(NamedTuple):
+    """How many times as bad a metric may come out and still pass, if the change is not clear. 1 allows only the limit.
+
+    It depends on the samples. over_runs: enough runs. within_run: enough faults or stretches of single runs.
+    few_pairs, few_unpaired: too few for an interval, with the same faults on both sides or with others.
+    hidden: single runs with different faults pass only if its interval ends below this ratio.
+    """
+
+    over_runs: float = STRIKING_RATIO
+    within_run: float = STRIKING_RATIO
+    few_pairs: float = 1.0
+    few_unpaired: float = 1.0
+    hidden: float = DOUBLED_RATIO
+
+
+# The longest times of different faults cannot be compared; their tail is tested instead.
+EXTREME_LUCK = Luck(few_pairs=STRIKING_RATIO, few_unpaired=math.inf)
+# Among the dozens of kinds of fault, some are half as bad again by luck. Their faults also count in the whole metric.
+KIND_LUCK = Luck(over_runs=DOUBLED_RATIO, within_run=DOUBLED_RATIO, hidden=math.inf)
+# Not every sample of a tail lies in the slowest quarter of a run, so the tail rises by less if that quarter doubles.
+TAIL_LUCK = Luck(within_run=1.0, hidden=STRIKING_RATIO)
+
+
 @dataclass(frozen=True)
 class Metric:
     """One row of the table of metrics.
@@ -84,8 +110,9 @@ class Metric:
     part_of: the metric of which it is a statistic, or the part for one kind of fault.
     own_family: its family, if that does not follow from its figure.
     linear_share: of the scale on which it is averaged, as in stats/change.py.
-    luck_ratio: chance alone seldom makes it so many times as bad.
-    doubled_ratio: it gets at least so many times as bad if the samples that it stands for double.
+    luck, tail_luck: what the gate of `compare` tolerates in it, and in its slow tail.
+    counted_from: SENT, SENT_PER_UPDATE or RECEIVED, if traffic.py measures it.
+    has_distribution: a study keeps its distribution, as it does for those with `statistics`.
     """
 
     words: str
@@ -98,8 +125,15 @@ class Metric:
     part_of: str = ""
     own_family: str = ""
     linear_share: float = LINEAR_SHARE
-    luck_ratio: float = STRIKING_RATIO
-    doubled_ratio: float = DOUBLED_RATIO
+    luck: Luck = Luck()
+    tail_luck: Luck = TAIL_LUCK
+    counted_from: str = ""
+    has_distribution: bool = False
+
+    @property
+    def is_detail(self) -> bool:
+        """Whether it stands for only some of another metric's cases."""
+        return bool(self.part_of) or self.sampled == EXTREME
 
     @property
     def family(self) -> str:
@@ -120,29 +154,38 @@ def _of_faults(words: str, figure: str, *by_kind: str, **columns: Any) -> Metric
     return Metric(words, "ms", FAULT, figure, by_kind=kind_texts, **columns)
 
 
+def _longest(words: str, figure: str) -> Metric:
+    return Metric(f"longest {words}", "ms", EXTREME, figure, luck=EXTREME_LUCK)
+
+
+def _of_traffic(words: str, unit: str, figure: str, counted_from: str = SENT) -> Metric:
+    return Metric(words, unit, RUN, figure, counted_from=counted_from)
+
+
 # fmt: off
 METRICS = {
     "spread_ms": Metric("spread of an update to all boards", "ms", STRETCH, SPREAD, statistics=("mean", "p90", "p99")),
-    "longest_spread_ms": Metric("longest spread of an update to all boards", "ms", EXTREME, SPREAD),
+    "longest_spread_ms": _longest("spread of an update to all boards", SPREAD),
     "fault_spread_ms": _of_faults("spread of updates written during a fault", FAULT_SPREAD),
     "store_catch_up_ms": _of_faults("catch-up of the store after a heal", "store catch-up",
-        "store_catch_up_after_{}_ms", "catch-up of the store after {}"),
-    "longest_catch_up_ms": Metric("longest catch-up of the store after a heal", "ms", EXTREME, "store catch-up"),
+        "store_catch_up_after_{}_ms", "catch-up of the store after {}", has_distribution=True),
+    "longest_catch_up_ms": _longest("catch-up of the store after a heal", "store catch-up"),
     "log_catch_up_ms": _of_faults("catch-up of the log after a heal", "log catch-up",
         "log_catch_up_after_{}_ms", "catch-up of the log after {}"),
     "recovery_ms": _of_faults("time from a fault's end until the boards agree, with their boots and joins", "recovery",
         "recovery_after_{}_ms", "time until the boards agree after {}", linear_share=WAIT_LINEAR_SHARE),
     "boot_ms": _of_faults("time from the return of the power until a fault's boards have booted", "boot"),
     "join_ms": _of_faults("time from their boots until a fault's boards have reached their broker", "join"),
-    "own_spread_ms": Metric("spread in your protocol, if it runs beside gossip or mirror", "ms", STRETCH, SPREAD),
+    "own_spread_ms": Metric("spread in your protocol, if it runs beside gossip or mirror", "ms", STRETCH, SPREAD,
+        has_distribution=True),
     "own_catch_up_ms": _of_faults("catch-up in your protocol, if it runs beside gossip or mirror", "own catch-up"),
     "repair_interval_ms": Metric("mean time between requests to a board to compare stores", "ms", RUN, MESSAGES,
-        own_family="anti-entropy"),
+        own_family="anti-entropy", counted_from=SENT),
     "onset_downtime_ms": _of_faults("downtime at the onset or the end of a fault", ONSET_DOWNTIME,
         "onset_downtime_of_{}_ms", "downtime at the onset or the end of {}"),
     "downtime_ms": _of_faults("downtime during a fault", "log downtime",
         "downtime_during_{}_ms", "downtime during {}"),
-    "longest_downtime_ms": Metric("longest downtime during any fault", "ms", EXTREME, "log downtime"),
+    "longest_downtime_ms": _longest("downtime during any fault", "log downtime"),
     "log_downtime_ms": _of_faults("downtime of the log or of your own operations during a fault", "log downtime"),
     "gossip_downtime_ms": _of_faults("downtime of the gossip store during a fault", "gossip downtime"),
     "calm_write_ms": Metric("latency of a write between faults", "ms", RUN, LATENCY),
@@ -163,26 +206,27 @@ METRICS = {
     "false_suspicions_per_minute": Metric("false suspicions", "per minute", RUN, SUSPICIONS),
     "false_deaths_per_minute": Metric("false declarations of death", "per minute", RUN, SUSPICIONS),
     "divergence_share": Metric("share of the time in which stores differ", "", RUN, SPREAD),
-    "longest_divergence_ms": Metric("longest time in which stores differ", "ms", EXTREME, SPREAD),
+    "longest_divergence_ms": _longest("time in which stores differ", SPREAD),
     **{
         f"stale_after_{ms}_ms_share": Metric(f"share of reads that miss a write after {ms} ms", "", RUN, SPREAD)
         for ms in STALENESS_DELAYS_MS
     },
     "residue": Metric("share of boards that an update never reached", "", RUN, SPREAD),
-    "messages_sent": Metric("messages sent by all boards", "", RUN, MESSAGES),
-    "bytes_sent": Metric("bytes sent by all boards", "", RUN, TRAFFIC),
-    "messages_received": Metric("messages received by all boards", "", RUN, MESSAGES),
-    "bytes_received": Metric("bytes received by all boards", "", RUN, TRAFFIC),
-    "messages_sent_per_s": Metric("messages sent by all boards", "per second", RUN, MESSAGES),
-    "bytes_sent_per_s": Metric("bytes sent by all boards", "per second", RUN, TRAFFIC),
-    "messages_per_update": Metric("messages sent", "per update", RUN, MESSAGES),
-    "bytes_per_update": Metric("bytes sent", "per update", RUN, TRAFFIC),
-    "copies_per_board": Metric("copies of an update received", "per board", RUN, TRAFFIC),
-    "redundancy": Metric("copies of updates received", "per copy that was new", RUN, TRAFFIC),
-    "bytes_per_decision": Metric("traffic of the log", "bytes per decision", RUN, TRAFFIC),
+    "messages_sent": _of_traffic("messages sent by all boards", "", MESSAGES),
+    "bytes_sent": _of_traffic("bytes sent by all boards", "", TRAFFIC),
+    "messages_received": _of_traffic("messages received by all boards", "", MESSAGES, RECEIVED),
+    "bytes_received": _of_traffic("bytes received by all boards", "", TRAFFIC, RECEIVED),
+    "messages_sent_per_s": _of_traffic("messages sent by all boards", "per second", MESSAGES),
+    "bytes_sent_per_s": _of_traffic("bytes sent by all boards", "per second", TRAFFIC),
+    "messages_per_update": _of_traffic("messages sent", "per update", MESSAGES, SENT_PER_UPDATE),
+    "bytes_per_update": _of_traffic("bytes sent", "per update", TRAFFIC, SENT_PER_UPDATE),
+    "copies_per_board": _of_traffic("copies of an update received", "per board", TRAFFIC),
+    "redundancy": _of_traffic("copies of updates received", "per copy that was new", TRAFFIC),
+    "bytes_per_decision": _of_traffic("traffic of the log", "bytes per decision", TRAFFIC),
     "calm_messages_per_s": Metric("messages sent by the busiest board between faults", "per second", STRETCH, MESSAGES),
     "calm_bytes_per_s": Metric("bytes sent by the busiest board between faults", "per second", STRETCH, TRAFFIC),
-    "erases_per_hour": Metric("flash erases of the busiest board", "per hour", STRETCH, ERASES),
+    "erases_per_hour": Metric("flash erases of the busiest board", "per hour", STRETCH, ERASES,
+        tail_luck=TAIL_LUCK._replace(hidden=DOUBLED_RATIO)),  # erases are too rare for their tail to show less
     "flash_life_days": Metric("life of a new flash at that rate of erases", "days", RUN, ERASES, HIGHER),
     "journal_bytes": Metric("most data in any board's journal", "bytes", STRETCH, JOURNAL),
     "journal_fill_share": Metric("share of its journal that this data takes", "", RUN, JOURNAL),
@@ -275,32 +319,25 @@ def find_metric(name: str) -> Metric | None:
         whole = _find_whole_metric(whole_name)
         assert whole is not None and whole.by_kind is not None
         words = whole.by_kind[1].format(KIND_PHRASES.get(kind, f"the fault {kind.replace('_', ' ')}"))
-
-        # Among the dozens of these, some are half as bad again by luck. Their faults also count in the whole metric.
-        return Metric(words, whole.unit, whole.sampled, whole.figure, part_of=whole_name, luck_ratio=DOUBLED_RATIO)
+        return Metric(words, whole.unit, whole.sampled, whole.figure, part_of=whole_name, luck=KIND_LUCK)
     whole_name, statistic = _STATISTIC_PATTERN.sub("", name), _STATISTIC_PATTERN.search(name)
     metric = _find_whole_metric(whole_name)
     if metric is None or statistic is None:
         return metric or _find_whole_metric(name)
-    sampled = metric.sampled if statistic[1] == "p90" else EXTREME
-
-    # Not every sample of a tail lies in the slowest quarter. Erases are too rare for their tail to show so little.
-    doubled_ratio = DOUBLED_RATIO if metric.figure == ERASES else STRIKING_RATIO
-    words = f"{statistic[1]} {metric.words}"
-    return Metric(
-        words,
-        metric.unit,
-        sampled,
-        metric.figure,
-        part_of=whole_name,
-        own_family=metric.own_family,
-        doubled_ratio=doubled_ratio,
-    )
+    sampled, luck = (metric.sampled, metric.tail_luck) if statistic[1] == "p90" else (EXTREME, EXTREME_LUCK)
+    words, family = f"{statistic[1]} {metric.words}", metric.own_family
+    return Metric(words, metric.unit, sampled, metric.figure, part_of=whole_name, own_family=family, luck=luck)
 
 
 def list_statistics(name: str) -> tuple[str, ...]:
     """Those that a study has beside the median of that metric."""
     return (_find_whole_metric(name) or OPERATION).statistics
+
+
+def has_distribution(name: str) -> bool:
+    """Whether a study keeps the distribution of that metric's samples."""
+    metric = _find_whole_metric(name) or OPERATION
+    return metric.has_distribution or bool(metric.statistics)
 
 
 def metric_label(name: str) -> str | None:

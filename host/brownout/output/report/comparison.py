@@ -20,7 +20,7 @@ from ...util.atomic_write import write_text
 from . import curves, svg, templates
 from .chart_files import BOX, LINE, Chart
 from .comparison_text import (
-    BLOCKING,
+    IN_DOUBT,
     SAMPLE_NOUNS,
     describe_change,
     find_unit,
@@ -44,8 +44,8 @@ AXIS_LEFT, AXIS_RIGHT = LEFT_GUTTER + 70, CHART_WIDTH - 70
 # The axis has the candidate as a multiple of the baseline. Whatever lies further out gets an arrow at its end.
 MIN_RATIO, MAX_RATIO = 1 / 4, 8.0
 TICK_RATIOS = (0.25, 0.5, 1.0, 2.0, 4.0, 8.0)
-STYLE_BY_RESULT = {WORSE: "worse", BLOCKING: "doubted", BETTER: "moved"}
-STYLE_NAMES = {"worse": WORSE, "doubted": BLOCKING, "moved": BETTER, "still": "any other"}
+STYLE_BY_RESULT = {WORSE: "worse", IN_DOUBT: "doubted", BETTER: "moved"}
+STYLE_NAMES = {"worse": WORSE, "doubted": IN_DOUBT, "moved": BETTER, "still": "any other"}
 ARROW = Markup('<path class="beyond" d="M{} {}l{} -6v12z"/>')
 
 

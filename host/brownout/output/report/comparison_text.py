@@ -13,12 +13,14 @@ from ...measuring.comparing import limits
 from ...measuring.comparing.families import order_families, order_in_family
 from ...measuring.comparing.findings import (
     BETTER,
+    Effort,
     Finding,
     classify_row,
     estimate_effort,
     find_striking_row,
     list_findings,
     list_undecided,
+    pick_family_rows,
 )
 from ...measuring.comparing.limits import Row
 from ...measuring.metrics.metric_table import FAULT, RUN, STRETCH, find_metric
@@ -28,7 +30,7 @@ from .cost_text import format_bytes
 
 HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
 SAMPLE_NOUNS = {RUN: "run", FAULT: "fault", STRETCH: "interval"}
-UNDECIDED, BLOCKING = "undecided", "undecided, no pass"
+UNDECIDED, IN_DOUBT = "undecided", "in doubt"
 STYLES = {limits.WORSE: "invalid", BETTER: "valid"}  # a line has the colour of one of the verdicts
 DOUBT_REMARKS = {
     limits.MORE_CASES: "far more cases in the candidate",
@@ -37,12 +39,16 @@ DOUBT_REMARKS = {
 }
 DIRECTIONS = {HIGHER: "higher is better"}
 MAX_NAMED = 4
+MAX_MEDIAN_GAP = 0.1  # of a value; a median that lies further from it is shown too
 NIGHTS_NOTE = "the 95 % intervals cover the scatter within these runs, and not what differs from run to run"
 Comparison = Mapping[str, Any]
 
 
 class AnswerLine(NamedTuple):
-    """style: the verdict whose colour it has, if any."""
+    """One of the lines with which a comparison begins, in the terminal and on its page.
+
+    label: its first word or two, such as `worse`. style: the verdict whose colour it has, if any.
+    """
 
     label: str
     text: str
@@ -76,6 +82,16 @@ def name_family(comparison: Comparison, row: Row) -> str:
     return _add_details(row["family"], [row["group"]] * (len(comparison["groups"]) > 2))
 
 
+def name_families(comparison: Comparison, rows: Sequence[Row]) -> str:
+    """Those of these rows. The first also names its metric: `wear (flash erases of the busiest board) and memory`."""
+    first, *others = pick_family_rows(rows)
+    if first["words"].startswith(first["family"]):  # as in `downtime during a fault`, or a metric of a user's check
+        name = name_row_in_words(comparison, first)
+    else:
+        name = _add_details(first["family"], [first["words"], *_list_place(comparison, first)])
+    return name_some([name, *(name_family(comparison, row) for row in others)])
+
+
 def name_some(names: Sequence[str]) -> str:
     if len(names) > MAX_NAMED + 1:
         names = [*names[:MAX_NAMED], f"{len(names) - MAX_NAMED} more"]
@@ -92,11 +108,11 @@ def _find_separate_unit(row: Row) -> str:
     return "" if find_unit(row) in ("ms", "bytes") else find_unit(row)
 
 
-def format_side(row: Row, side: str) -> str:
-    """The typical value of the baseline or of the candidate, as the report of a run writes such a value."""
+def format_side(row: Row, side: str, statistic: str = "typical") -> str:
+    """The value of the baseline or of the candidate, as the report of a run writes such a value."""
     if not (marks := row[side]):
         return NO_VALUE
-    value, unit, sign = abs(marks["typical"]), find_unit(row), "-" * (marks["typical"] < 0)
+    value, unit, sign = abs(marks[statistic]), find_unit(row), "-" * (marks[statistic] < 0)
     if unit == "ms":
         return sign + format_time({**marks, "ms": value})
     if not unit and row["metric"].endswith(("_share", "residue")):
@@ -129,6 +145,12 @@ def _count_samples(row: Row) -> str:
     return f"{counts} {SAMPLE_NOUNS[row['over']]}" + ("" if counts == "1" else "s")
 
 
+def _has_other_medians(row: Row) -> bool:
+    """Whether the table of a study shows clearly other values for these runs."""
+    sides = (row["before"], row["after"]) if row["over"] == RUN else ()
+    return any(abs(side["median"] - side["typical"]) > MAX_MEDIAN_GAP * abs(side["typical"]) for side in sides)
+
+
 def describe_change(comparison: Comparison, row: Row) -> str:
     """`catch-up of the store after a power cut, from 200 ms to 1.80 s (+800 %, 95 % interval +610 to +990 %)`."""
     details = []
@@ -136,6 +158,8 @@ def describe_change(comparison: Comparison, row: Row) -> str:
         details.append(_format_percentages(row, "shift"))
     if has_percentage(row) and row["low"] is not None:
         details.append(f"95 % interval {_format_percentages(row, 'low', 'high', separator=' to ')}")
+    if _has_other_medians(row):
+        details.append(f"medians {format_side(row, 'before', 'median')} and {format_side(row, 'after', 'median')}")
     return _add_details(f"{name_row_in_words(comparison, row)}, {format_sides(row)}", details)
 
 
@@ -203,23 +227,33 @@ def _describe_finding(comparison: Comparison, finding: Finding) -> str:
 
 
 def _describe_undecided(comparison: Comparison, rows: Sequence[Row]) -> str:
-    """If some families stand in the way of a pass, the effort is that for these alone."""
-    first, parts = rows[0], []
-    has_lead = first is find_striking_row(comparison["metrics"], bool(comparison["differences"]))
-    if has_lead:
-        direction = limits.WORSE if limits.find_worsening(first) > 0 else BETTER
-        parts.append(
-            f"{name_family(comparison, first)} seems {direction}: {name_row_in_words(comparison, first)},"
-            f" {format_sides(first)} in {_count_samples(first)}"
-        )
-    if names := [_name_undecided(comparison, row) for row in rows[has_lead:]]:
-        limit_text = f"{comparison['limit_percent']:g} %"
-        parts.append(f"{join_names(names)} may or may not be within {limit_text}")
-    grave_rows = [row for row in rows if row["doubt"] or (has_lead and row is first)]
-    if effort := estimate_effort(comparison, grave_rows or rows):
-        amount = format_count(effort.run_count or effort.minutes, "more run" if effort.run_count else "more minute")
-        parts.append(f"{'at least' if effort.is_minimum else 'about'} {amount} on each side would decide it")
+    """Names only the families that matter most: that of a striking change, or else those in doubt, or else all."""
+    striking_row = find_striking_row(comparison["metrics"], bool(comparison["differences"]))
+    named_rows = [striking_row] if striking_row else [row for row in rows if row["doubt"]] or rows
+    names = name_some([_name_undecided(comparison, row) for row in named_rows])
+    if striking_row:
+        parts = [_describe_striking_row(comparison, striking_row)]
+    elif named_rows[0]["doubt"]:
+        parts = [f"{names} {'is' if len(named_rows) == 1 else 'are'} {IN_DOUBT}"]
+    else:
+        parts = [f"{names} may or may not be within {comparison['limit_percent']:g} %"]
+    if effort := estimate_effort(comparison, named_rows):
+        parts.append(_describe_effort(comparison, effort))
+    if other_count := len(rows) - len(named_rows):
+        parts.append(f"{format_count(other_count, 'other family is', 'other families are')} undecided too")
     return "; ".join(parts)
+
+
+def _describe_striking_row(comparison: Comparison, row: Row) -> str:
+    direction = limits.WORSE if limits.find_worsening(row) > 0 else BETTER
+    change = f"{name_row_in_words(comparison, row)}, {format_sides(row)} in {_count_samples(row)}"
+    return f"{name_family(comparison, row)} seems {direction}: {change}"
+
+
+def _describe_effort(comparison: Comparison, effort: Effort) -> str:
+    amount = format_count(effort.run_count or effort.minutes, "more run" if effort.run_count else "more minute")
+    family = name_family(comparison, effort.row)
+    return f"{'at least' if effort.is_minimum else 'about'} {amount} on each side would decide {family}"
 
 
 def _name_undecided(comparison: Comparison, row: Row) -> str:
@@ -241,18 +275,16 @@ def _describe_rest(comparison: Comparison, told_families: set[str]) -> list[Answ
     return [AnswerLine(limits.NO_WORSE, join_names(sorted(names)))] if names else []
 
 
-def describe_values(comparison: Comparison) -> str:
-    """What kind of average the values are."""
-    samples = "faults, or the intervals between them" if comparison["nights"] else "runs, each with its median time"
-    return f"values are not medians, but means that damp outliers, over the {samples}"
-
-
 def list_method_lines(comparison: Comparison) -> list[str]:
     """How the runs were compared."""
-    lines = [describe_values(comparison)]
-    if any(row["paired"] for row in comparison["metrics"]):
-        lines[0] += "; the same faults are paired" if comparison["nights"] else "; runs with equal seeds are paired"
-    return [*lines, NIGHTS_NOTE] if comparison["nights"] else lines
+    if comparison["nights"]:
+        average = "a value is an average over faults or intervals that damps outliers, and not a median"
+        pairing, notes = "the same faults are paired", [NIGHTS_NOTE]
+    else:
+        average = "a value is an average over the runs that damps outliers, whereas a study shows their median"
+        pairing, notes = "runs with equal seeds are paired", []
+    is_paired = any(row["paired"] for row in comparison["metrics"])
+    return [f"{average}; {pairing}" if is_paired else average, *notes]
 
 
 # The table.
@@ -262,7 +294,7 @@ def name_result(row: Row) -> str:
     if not row["better"]:
         return "not judged"
     if row["doubt"]:
-        return BLOCKING
+        return IN_DOUBT
     return classify_row(row) or (limits.NO_WORSE if row["result"] == limits.NO_WORSE else UNDECIDED)
 
 

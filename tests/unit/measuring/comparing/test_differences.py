@@ -2,15 +2,22 @@
 
 import json
 import shutil
+import sys
+from contextlib import suppress
+from dataclasses import replace
 from functools import cache
+from pathlib import Path
 from random import Random
 
+import brownout
 import pytest
-from brownout.config.campaign.file import CAMPAIGN_TABLES
+from brownout.config.campaign.file import CAMPAIGN_TABLES, list_campaign_tables
 from brownout.config.campaign.recorded_tables import TABLES_KEY, find_default, flatten_tables, record_campaign
 from brownout.config.campaign.settings import apply_settings, format_setting_value
 from brownout.errors import RigError, UsageError
 from brownout.measuring.comparing.run_setups import Setup, list_differences
+from brownout.protocols import registry
+from brownout.search.custom_protocols import option_ranges
 from brownout.util.toml_reader import TomlTable, parse_toml
 from cli_runner import run_in_process
 
@@ -102,11 +109,65 @@ def test_drawn_pair_of_runs_names_the_key_that_differs(folder, seed):
     for key, value in random.sample(changes, len(changes)):
         if simulate(folder, f"drawn{seed}", random.choice((1, 2)), f"{key}={format_setting_value(value)}"):
             break
-    sides = random.sample(["plain", f"drawn{seed}"], 2)
+    assert_comparison_names(key, random.sample(["plain", f"drawn{seed}"], 2), folder)
+
+
+def assert_comparison_names(key, sides, folder):
     result = run_in_process("compare", *sides, "--fail-above", "20%", "--out", "page.html", folder=folder)
     assert result.returncode in (0, 1, 3), result.stderr
     assert any(line.startswith("differs") and key in line for line in result.stdout.splitlines()), (key, result.stdout)
     assert key in (folder / "page.html").read_text()
+
+
+# Table -> a campaign that has it. Servers cannot be simulated; test_every_key.py has their keys, with all others.
+HEAD = 'campaign = { name = "keys", duration_s = 1, voters = 3 }\n'
+OTHER_CAMPAIGNS = {
+    "operation[0]": HEAD + 'operation = [{ at_s = 0.3, operation = "cas", key = "k" }]',
+    "step[0]": HEAD + 'step = [{ board = "b1", request = "cas", key = "k" }, { wait_ms = 10 }]',
+    "protocol.lifeguard": HEAD.replace(" }", ', protocols = ["lifeguard"] }'),
+    "protocol.commit": HEAD.replace(" }", ', protocols = ["commit"] }'),
+    "program": HEAD + f'program = {{ run = ["{sys.executable}", "registers.py"] }}',
+    "under_test": 'campaign = { name = "keys", duration_s = 3, boards = 1 }\n'
+    'under_test = { program = "app.py", works = { line = "alive" } }',
+}
+
+
+def list_key_names(table):
+    if table.startswith("protocol."):
+        return [name for name, *_range in option_ranges(table.removeprefix("protocol."))]
+    return list(list_campaign_tables()[table.removesuffix("[0]")].keys)
+
+
+@pytest.mark.long
+@pytest.mark.needs("micropython")
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("table", OTHER_CAMPAIGNS)
+def test_drawn_pair_of_runs_names_a_key_of_a_script_protocol_or_subject(tmp_path, table, seed):
+    (tmp_path / "app.py").write_text("import time\nwhile True:\n    print('alive')\n    time.sleep(1)\n")
+    shutil.copy(Path(brownout.__file__).parent / "subjects/bundled/nodes/registers.py", tmp_path)
+    (tmp_path / "keys.toml").write_text(OTHER_CAMPAIGNS[table])
+    assert simulate(tmp_path, "plain", 1)
+
+    # Every second pair tries 0 first. A value that the campaign refuses, or has already, is passed over.
+    random, document = Random(f"{table} {seed}"), TomlTable.read(tmp_path / "keys.toml")
+    changes = [(f"{table}.{name}", value) for name in list_key_names(table) for value in (0, 2, 50, True, "b2", ["b2"])]
+    random.shuffle(changes)
+    for key, value in sorted(changes, key=lambda change: seed % 2 == 0 and change[1] != 0):
+        with suppress(UsageError):
+            campaigns = [apply_settings(document, settings) for settings in ({}, {key: value})]
+            if describe_effect(campaigns[0]) != describe_effect(campaigns[1]) and simulate(
+                tmp_path, "drawn", random.choice((1, 2)), f"{key}={format_setting_value(value)}"
+            ):
+                break
+    assert_comparison_names(key, random.sample(["plain", "drawn"], 2), tmp_path)
+
+
+def describe_effect(campaign):
+    """The campaign, with each option that it leaves at its default."""
+    options = [
+        registry.option_values(name, campaign.options) for name in campaign.protocols if name in registry.PROTOCOLS
+    ]
+    return replace(campaign, options={}), options
 
 
 @pytest.mark.rest
@@ -117,7 +178,7 @@ def test_runs_of_an_earlier_release_name_a_setting_of_zero_with_its_default(fold
     del manifest[TABLES_KEY]
     (earlier / "manifest.json").write_text(json.dumps(manifest))
     printed = run_in_process("compare", "earlier", str(next((folder / "late").iterdir())), folder=folder).stdout
-    assert "\ndiffers   firmware: timing.catch_up_early 1 (the default) against 0\n" in printed
+    assert "\ndiffers   settings: timing.catch_up_early 1 (the default) against 0\n" in printed
 
 
 @pytest.mark.rest

@@ -14,7 +14,7 @@ from brownout.output.report.comparison import comparison_context
 from brownout.output.report.comparison_text import list_answer_lines, list_distinct_rows, tabulate
 from drawn_metrics import NAMES, compare_trials, draw_trial
 
-OTHER_SETTING = [{"aspect": "firmware", "detail": "timing.catch_up_early 0 against 1 (the default)"}]
+OTHER_SETTING = [{"aspect": "settings", "detail": "timing.catch_up_early 0 against 1 (the default)"}]
 RECOVERIES = (
     *("longest_catch_up_ms", "recovery_after_split_ms", "recovery_ms", "recovery_p90_ms"),
     *("store_catch_up_after_split_ms", "store_catch_up_ms", "store_catch_up_p90_ms"),
@@ -106,7 +106,7 @@ def test_bound_gets_no_percentage(before, after, values, exit_code):
     assert tabulate(document, document["metrics"]).rows[0][1:5] == [*values, "–", "–"]
     ((label, text),) = read_answer(document)
     assert (label, judge_comparison(document).exit_code) == ("worse" if exit_code == 1 else "undecided", exit_code)
-    assert "+" not in text and "<rect" not in comparison_context(document)["overview"].drawing
+    assert "%" not in text and "<rect" not in comparison_context(document)["overview"].drawing
 
 
 def test_candidate_that_is_cut_short_is_not_better():
@@ -119,14 +119,18 @@ def test_large_gain_of_single_runs_comes_before_a_change_inside_its_error():
     after = make_runs(1, longest_catch_up_ms=Figure(8, error_ms=2), downtime_ms=Figure(192, error_ms=392))
     ((label, text),) = read_answer(compare_trials(before, after, differences=OTHER_SETTING))
     assert label == "undecided" and text.startswith("recovery seems better: longest catch-up of the store")
-    assert "from 2.33 s to 8.0 ms" in text and "inside the error" in text and "worse" not in text
+    assert text.endswith(
+        "from 2.33 s to 8.0 ms in 1 run; at least 5 more runs on each side would decide recovery;"
+        " 1 other family is undecided too"
+    )
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_short_runs_of_one_firmware_get_one_line_without_a_change(seed):
     document = compare_trials([draw_trial(seed, count=2)], [draw_trial(seed + 100, count=2)])
     (text,) = [text for label, text in read_answer(document) if label != "no worse"]
-    assert re.fullmatch(r"[^\d+]*within 20 %; at least \d+ more (runs|minutes?) on each side would decide [\w ]*", text)
+    assert re.match(r"[^+]* in doubt; at least \d+ more (runs|minutes?) on each side would decide [a-z]", text)
+    assert len(text) < 170 and " from " not in text
 
 
 @pytest.mark.rest
@@ -160,11 +164,45 @@ def test_kept_metrics_of_other_measuring_code_are_passed_over(tmp_path, monkeypa
     assert kept_metrics.read_kept_metrics(tmp_path) is None
 
 
-@pytest.mark.parametrize(("name", "count"), [("recovery_p90_ms", 8), ("failover_commit_ms", 5)])
-@pytest.mark.parametrize(("other_factor", "exit_code"), [(1.01, 0), (1, 3), (1.3, 3)])
-def test_one_slow_run_is_luck_if_the_others_scatter_within_the_limit(name, count, other_factor, exit_code):
-    before, after = make_runs(30, boot_ms=scatter(100)), make_runs(30, boot_ms=scatter(101))
-    for seed in range(count):
-        before[seed].figures["", name] = Figure(20)
-        after[seed].figures["", name] = Figure(20 * other_factor if seed else 900)
-    assert judge_comparison(compare_trials(before, after)).exit_code == exit_code
+@pytest.mark.parametrize("name", ["recovery_after_split_ms", "recovery_p90_ms", "failover_commit_ms"])
+def test_metric_of_few_runs_never_passes_beyond_the_limit(name):
+    """It has doubled, but scatters so much that most of its pairs may look harmless."""
+    hidden_count = 0
+    for random in map(Random, range(40)):
+        before, after = make_runs(25, boot_ms=scatter(100)), make_runs(25, boot_ms=scatter(101))
+        pairs = [(random.uniform(10, 200), 2 * random.uniform(10, 200)) for _ in range(random.choice((3, 5)))]
+        for seed, (old, new) in enumerate(pairs):
+            before[seed].figures["", name], after[seed].figures["", name] = Figure(old), Figure(new)
+        document = compare_trials(before, after)
+        if next(row for row in document["metrics"] if row["metric"] == name)["percent"] > 20:
+            hidden_count += 2 * sum(new <= 1.2 * old for old, new in pairs) > len(pairs)
+            assert judge_comparison(document).exit_code == 3, pairs
+    assert hidden_count
+
+
+def swing(value, factor):
+    return lambda seed: Figure(value * factor ** (-1) ** seed)
+
+
+def test_family_in_doubt_is_named_alone_with_its_words_and_a_round_effort():
+    steady = dict.fromkeys(("spread_ms", "recovery_ms", "downtime_ms", "calm_write_ms"), scatter(100))
+    scattered = dict.fromkeys(steady, swing(100, 3)) | {"spread_ms": swing(170, 5)}
+    document = compare_trials(make_runs(8, **steady), make_runs(8, **scattered))
+    ((_label, text),) = read_answer(document)
+    assert re.fullmatch(
+        r"spread is in doubt; about \d0+ more .* decide spread; 3 other families are undecided too", text
+    )
+    line = judge_comparison(document).line
+    assert line.startswith("UNKNOWN: spread of an update to all boards came out more than 20 % worse")
+    assert line.endswith("the other undecided families only scatter, which blocks no pass")
+    results = [cells[-1] for cells in tabulate(document, document["metrics"]).rows]
+    assert results == ["in doubt", *["undecided"] * 3]
+
+
+@pytest.mark.parametrize(("slow_ms", "medians"), [(18, []), (400, ["medians 18 ms and 180 ms"])])
+def test_finding_gives_the_medians_of_a_study_where_they_differ(slow_ms, medians):
+    def draw(factor):
+        return make_runs(9, recovery_ms=lambda seed: Figure(factor * (slow_ms if seed < 3 else 18)))
+
+    ((_label, text),) = read_answer(compare_trials(draw(1), draw(10)))
+    assert re.findall(r"medians [^)]*", text) == medians

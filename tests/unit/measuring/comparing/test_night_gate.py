@@ -28,7 +28,7 @@ def test_every_metric_of_the_table_is_gated(run_count):
         after = [draw_trial(seed, 1, name, names=names, count=24) for seed in range(run_count)]
         result = judge_trials(before, after)
         has_one_value = run_count == 1 and find_metric(name).sampled in (RUN, EXTREME)
-        assert (result.exit_code, name in result.line) == (3 if has_one_value else 1, True), name
+        assert (result.exit_code, find_metric(name).words in result.line) == (3 if has_one_value else 1, True), name
 
 
 @pytest.mark.rest
@@ -156,7 +156,7 @@ def test_only_valid_nights_pass(verdicts, exit_code):
 
 def test_metric_that_the_candidate_has_lost_does_not_pass():
     whole, lacking = ([draw_trial(1, names=names)] for names in (FEW, FEW[:2]))
-    assert judge_trials(whole, lacking).line.endswith("did not measure these: memory_bytes")
+    assert judge_trials(whole, lacking).line.endswith("did not measure memory (most memory in use on any board)")
     assert judge_trials(lacking, whole).exit_code == 0
     assert "memory (measured only in the candidate)" in str(list_answer_lines(compare_trials(lacking, whole)))
 
@@ -172,16 +172,19 @@ CHANGES = {
     "load": lambda setup: setup.plan["workload"].update(operations_per_s=3),
     "faults": lambda setup: [fault.update(for_s=fault["for_s"] / 3) for fault in setup.plan["faults"]],
     "protocols": lambda setup: setup.manifest["protocols"].pop(),
-    "firmware": lambda setup: setup.plan["timing"].update(gossip_period_ms=1000),
+    "firmware": lambda setup: setup.manifest.update(boards=[{"firmware": "bb"}]),
+    "settings": lambda setup: setup.plan["timing"].update(gossip_period_ms=1000),
 }
 
 
 @pytest.mark.parametrize(("seed", "aspect"), list(enumerate(CHANGES)))
-def test_what_differs_is_named_and_only_other_firmware_can_pass(seed, aspect):
+def test_what_differs_is_named_and_only_other_firmware_or_settings_can_pass(seed, aspect):
     first, second = make_setup(2 * seed), make_setup(2 * seed + 1)
     assert list_differences([first, second]) == []
     CHANGES[aspect](second)
     differences = list_differences([first, second])
     assert [difference["aspect"] for difference in differences] == [aspect]
     result = judge_trials([draw_trial(1, names=FEW)], [draw_trial(2, names=FEW)], 200, differences)
-    assert (result.exit_code, aspect in result.line) == ((0, False) if aspect == "firmware" else (3, True))
+    assert (result.exit_code, aspect in result.line) == (
+        (0, False) if aspect in ("firmware", "settings") else (3, True)
+    )

@@ -55,7 +55,7 @@ def test_pairing_finds_what_the_seeds_hide():
 def test_rise_from_zero_and_vanished_metric_never_pass():
     zeros = dict.fromkeys(range(8), 0.0)
     assert judge_comparison(compare_values(a=zeros, b=dict.fromkeys(zeros, 2.0))).exit_code == 1
-    assert judge_comparison(compare_values(a=zeros, b=dict.fromkeys(zeros))).line.endswith("not measure these: x_ms")
+    assert judge_comparison(compare_values(a=zeros, b=dict.fromkeys(zeros))).line.endswith("not measure x_ms")
 
 
 @pytest.fixture(scope="module")

@@ -162,7 +162,7 @@ def test_gate_names_the_part_whose_downtime_has_doubled(tmp_path):
     assert "downtime_of_elect_ms" in (tmp_path / "after" / "faults.csv").read_text(encoding="utf-8")
     output = run_brownout("compare", "before", "after", "--fail-above", "20", folder=tmp_path, code=1).stdout
     gate_line = output.splitlines()[-1]
-    assert "downtime_of_elect" in gate_line and "announce" not in gate_line and "news" not in gate_line
+    assert "downtime of elect" in gate_line and "announce" not in gate_line and "news" not in gate_line
 
 
 @pytest.mark.parametrize(
