@@ -204,6 +204,25 @@ def test_pages_of_other_subjects_print_whole(browser, archive, tmp_path):
     assert_page_prints_whole(browser, report_uri(folder), "A4", tmp_path / f"{folder.name}.pdf")
 
 
+@pytest.mark.long
+@pytest.mark.needs("pdftotext")
+def test_page_of_a_series_prints_whole(browser, tmp_path):
+    campaign = write_small_campaign(tmp_path)
+    run_brownout("run", str(campaign), "--rig", "sim", "--seeds", "1-2", folder=tmp_path)
+    (page,) = tmp_path.glob("runs/*-series.html")
+    assert_page_prints_whole(browser, page.as_uri(), "A4", tmp_path / "series.pdf")
+
+
+@pytest.mark.long
+@pytest.mark.needs("pdftotext", "micropython")
+def test_page_of_outage_trials_prints_whole(browser, tmp_path):
+    outages = "--outage", "power cut", "--outage", "broker restart"
+    run_brownout("run", "outage", "--rig", "sim", "--seed", "1", *outages, folder=tmp_path)
+    (run,) = (tmp_path / "runs").iterdir()
+    assert (run / "outages").is_dir()
+    assert_page_prints_whole(browser, report_uri(run), "A4", tmp_path / "trials.pdf")
+
+
 def assert_page_has_stored_metrics(browser, run):
     verdict = json.loads((run / "verdict.json").read_text())
     show(browser, report_uri(run))

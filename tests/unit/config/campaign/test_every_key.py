@@ -1,6 +1,10 @@
-"""Each declared key of a campaign, when it is changed, gives another plan, run or verdict, or a warning."""
+"""Each declared key of a campaign, when it is changed, gives another plan, run or verdict, or a warning.
+
+A comparison names it, too.
+"""
 
 import json
+import re
 import shutil
 import tomllib
 from contextlib import suppress
@@ -14,6 +18,7 @@ from brownout.config.campaign.file import list_campaign_tables
 from brownout.config.campaign.fit import fit_campaign_to_rig
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.network import LINK_KEYS
+from brownout.config.campaign.recorded_tables import find_default, record_campaign
 from brownout.config.campaign.settings import apply_settings
 from brownout.config.campaign.sweep import SWEEP_KEYS
 from brownout.config.campaign.toml_format import format_campaign
@@ -22,6 +27,7 @@ from brownout.config.faults.kinds import DEVICE_KINDS, KINDS, WORLD_KINDS
 from brownout.config.rig.health_checks import OVERRIDE_KEYS
 from brownout.contracts import Support
 from brownout.errors import UsageError
+from brownout.measuring.comparing.run_setups import Setup, list_differences
 from brownout.search.custom_protocols import option_ranges
 from brownout.util import resources
 from brownout.util.toml_keys import Key, integer_in
@@ -127,9 +133,16 @@ def without_places(campaign):
     return replace(campaign, faults=[replace(fault, place="") for fault in campaign.faults])
 
 
+def require_comparison_names(path, campaigns):
+    """The years of a jump are added to its `ms` when the campaign is read."""
+    setups = [Setup(json.loads(json.dumps(record_campaign(campaign))), {}) for campaign in campaigns]
+    for sides in (setups, setups[::-1]):
+        assert {"fault.years": "fault.ms"}.get(path, path) in re.sub(r"\[0\]", "", str(list_differences(sides)))
+
+
 def require_effect(document, path, key):
-    before, refusals = observe(apply_settings(document, {})), []
-    for value in list_values(key):
+    before, refusals = observe(plain := apply_settings(document, {})), []
+    for value in (value for value in list_values(key) if value not in (key.default, find_default(path))):
         try:
             after = observe(campaign := apply_settings(document, {path: value}))
         except UsageError as error:
@@ -138,6 +151,8 @@ def require_effect(document, path, key):
         if after != before:
             written = parse_campaign_text(format_campaign(campaign), document.source)
             assert without_places(written) == without_places(campaign), path
+            if after[:-1] != before[:-1]:  # more than a warning
+                require_comparison_names(path, [plain, campaign])
             return
     pytest.fail(f"{path} changes nothing; refused: {refusals[:3]}")
 
@@ -270,7 +285,9 @@ def load_document_for(path):
 @pytest.mark.rest
 @pytest.mark.parametrize("path", OPTIONS)
 def test_option_of_a_protocol_changes_the_plan_and_is_written_back(path):
-    require_effect(load_document_for(path), path, Key(integer_in(*OPTIONS[path]), ""))
+    _table, protocol, name = path.split(".")
+    (default,) = [default for option, default, *_limits in option_ranges(protocol) if option == name]
+    require_effect(load_document_for(path), path, Key(integer_in(*OPTIONS[path]), "", default))
 
 
 @pytest.mark.long
