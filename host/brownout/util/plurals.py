@@ -23,5 +23,5 @@ def format_times(count: int) -> str:
 
 
 def join_names(names: Sequence[str]) -> str:
-    """`b1, b2 and b3`."""
-    return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
+    """`b1, b2 and b3`; empty without names."""
+    return " and ".join(filter(None, (", ".join(names[:-1]), *names[-1:])))
