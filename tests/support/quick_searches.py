@@ -11,6 +11,9 @@ from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, list_publi
 from sim_runner import SIM_RIG
 
 OWN = Path(__file__).parents[1] / "unit" / "search" / "quick" / "own"
+# For desk.py: a bug, and a check of its events.
+NOT_STORED = ('self.node.persist(_KEY + len(self.done), codec.pack("uuuvuv", rows[0]))', "pass")
+EVENTS = "from brownout import grows\ndef check(run):\n    return grows(run, 'desk_served', 'count')\n"
 
 
 def write_own(folder, name, *changes, campaign="", workload="", check="", beside=()) -> Campaign:

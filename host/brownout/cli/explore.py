@@ -304,6 +304,8 @@ def list_warnings(result: ExplorationResult) -> list[str]:
             f"{format_count(result.redrawn, 'seed')} ran again with your own settings, because the drawn ones were too"
             " slow or failed without any fault"
         )
+    for check, reason in () if result.violations else result.left_out.items():
+        warnings.append(f"the quick loop has left out {check}, since {reason}; the slower search got its time")
     return warnings
 
 

@@ -12,8 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .. import verdicts
-from ..config.campaign.planner import Plan, can_follow_steps
-from ..config.rig.file import Rig
+from ..config.campaign.planner import can_follow_steps
 from ..errors import RigError, TerminationInterrupt
 from ..execution.base_session import BaseSession
 from ..execution.live_judging import LiveJudging
@@ -29,7 +28,7 @@ from ..util.time_limits import is_from_time_limit
 from .planning import PlannedRun
 
 if TYPE_CHECKING:
-    from ..labs.simulated.network import NetworkNoise
+    pass
 
 
 HEALED_NOTE = "the rig is healed: no fault is left"
@@ -62,7 +61,7 @@ def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | N
     if document["verdict"] == "invalid":
         try:
             with report_task(progress, "looking for the causes of the violation"):
-                _write_causes(folder, planned.plan, planned.rig, planned.request.weather, document)
+                _write_causes(folder, planned, document)
         except KeyboardInterrupt:
             is_interrupted = True
     if is_interrupted or not planned.plan.is_driven:  # otherwise its driver knows whether anybody will read it
@@ -106,13 +105,14 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
         raise
 
 
-def _write_causes(folder: Path, plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument) -> None:
+def _write_causes(folder: Path, planned: PlannedRun, verdict: VerdictDocument) -> None:
     from ..checkers.analysis.run.reported_causes import find_reported_causes
     from ..history.folder import load_history
     from ..shrinking.causes import add_last_changes, find_causes
     from ..verdicts.streaming.stored import is_long_run
 
-    causes = find_causes(plan, rig, noise, verdict, read_manifest(folder))
+    plan, rig, request = planned.plan, planned.rig, planned.request
+    causes = find_causes(plan, rig, request.weather, verdict, read_manifest(folder), request.drawn)
     has_steps = causes is not None and "shrunk" in causes
     # The events of a long run may not fit in memory.
     if not has_steps and can_follow_steps(plan) and not is_long_run(folder):

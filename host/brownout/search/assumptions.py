@@ -8,6 +8,7 @@ from ..config.campaign.file import Campaign
 from ..config.campaign.ineffective import list_unread_settings
 from ..config.faults.kinds import JOURNAL_LOSS_KINDS, kinds_where
 from ..labs.simulated.network import NetworkNoise
+from ..protocols.operations import numbered_keys
 from ..protocols.registry import single_board_config
 from .custom_protocols import custom_protocol_names, has_own_code, list_option_values
 
@@ -40,16 +41,23 @@ def list_changed_settings(campaign: Campaign, drawn: Campaign) -> tuple[str, ...
     if not has_own_code(campaign):
         return ()
     rows: list[tuple[str, object, object]] = [("boards", campaign.boards, drawn.boards)]
+    rows += [("keys", campaign.workload.keys, _count_keys(drawn))] if not campaign.workload.operations else []
     for protocol, values in drawn.options.items():
         own_values = list_option_values(campaign, protocol)
         rows += [(f"{protocol}.{name}", own_values.get(name), value) for name, value in values.items()]
     config = single_board_config(campaign.timing)
-    unread_names = _list_idle_settings(drawn)
+    unread_names = _list_idle_settings(drawn) | {"seed"}
     rows += [
         (name, getattr(config, name, None), drawn.timing[name]) for name in drawn.timing if name not in unread_names
     ]
     changes = [f"{name} {own} → {value}" for name, own, value in rows if own != value]
     return (*changes, *(["quicker boots and links ([sim])"] if drawn.sim != campaign.sim else []))
+
+
+def _count_keys(drawn: Campaign) -> int:
+    """How many of the load's keys the requests of an adversary or of the quick loop have used."""
+    keys = {step.key for step in drawn.steps}.union(operation.key for operation in drawn.workload.operations)
+    return len(keys.intersection(numbered_keys(drawn.workload.keys))) or drawn.workload.keys
 
 
 def _list_idle_settings(campaign: Campaign) -> set[str]:
@@ -64,6 +72,6 @@ def _list_idle_settings(campaign: Campaign) -> set[str]:
 def pin_settings(campaign: Campaign, drawn: Campaign) -> Campaign:
     """The campaign with its own value written out for all that was drawn, since the search keeps what is set."""
     config = single_board_config(campaign.timing)
-    timing = {name: getattr(config, name) for name in drawn.timing}
+    timing = {name: getattr(config, name) for name in drawn.timing if name != "seed"}
     options = {protocol: list_option_values(campaign, protocol) for protocol in drawn.options}
     return replace(campaign, timing={**timing, **campaign.timing}, options={**campaign.options, **options})

@@ -22,7 +22,7 @@ from ..output.replay.engine import MemoryJournal
 from ..protocols.own_modules import own_modules
 from ..protocols.registry import PROTOCOLS, protocol_config_entries, single_board_config
 from .pace import ProtocolOptions as ProtocolOptions
-from .pace import is_time_option, make_calm_trial, observe_waits_ms
+from .pace import is_time_option, logs_by_trial, make_calm_trial, observe_waits_ms
 
 # One factor applies to all of a protocol's times, since they depend on each other. None is above 1, since the
 # campaign's deadlines were chosen for its own times.
@@ -37,6 +37,12 @@ LOW_LIMIT_PROBABILITY = 0.7  # for each option, in a run with low limits
 TRIAL_S, TRIAL_OPERATIONS = 2.0, 80  # of the run that shows whether an option is a capacity
 
 _is_capacity_by_trial: dict[str, bool] = {}
+
+
+def forget_trials() -> None:
+    """Makes the next search learn the protocols' pace and capacities again, as a new process would."""
+    logs_by_trial.clear()
+    _is_capacity_by_trial.clear()
 
 
 def custom_protocol_names(campaign: Campaign) -> tuple[str, ...]:

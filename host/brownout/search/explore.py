@@ -3,8 +3,8 @@
     explore_seeds(campaign, range(1, 1001))  ->  ExplorationResult
 
 A worker lets an adversary attack the boards (adversary/) or draws a run with a theme (swarm.py), checks that run, and
-returns a summary without the history. The same campaign and seed give the same run anywhere, so a violation can be
-reproduced from its seed. Must not print or write files.
+returns a summary without the history. Some seeds first try other ways (first_tries.py). The same campaign and seed give
+the same run anywhere, so a violation can be reproduced from its seed. Must not print or write files.
 """
 
 from __future__ import annotations
@@ -27,7 +27,6 @@ from ..config.campaign.planner import Plan, load_code_of, plan, require_fault_su
 from ..config.faults.kinds import BYZANTINE_KINDS
 from ..config.rig.file import Rig, choose_boards
 from ..errors import RigError, UsageError
-from ..history.finding_kinds import FindingKind, Remedy, Rule
 from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import Check, FaultStage, Verdict
 from ..labs.emulated import ChipSpec
@@ -38,15 +37,14 @@ from ..protocols.registry import single_board_config, user_code_location
 from ..util.processor_time import read_processor_s
 from .adversary.attack import Attack
 from .assumptions import list_changed_settings, pin_settings
+from .blame import are_settings_to_blame, shows_hang
 from .coverage import coverage_states
 from .custom_protocols import (
-    ProtocolOptions,
     custom_protocol_names,
     has_own_code,
-    list_option_values,
-    list_time_options,
 )
 from .dask_workers import DaskWorkers
+from .first_tries import try_first
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .outage_variations import draw_outage_campaign
@@ -84,6 +82,7 @@ class SeedResult:
     settings: tuple[str, ...] = ()  # of a violation: those that differ from the user's
     remedy: str = ""
     is_redrawn: bool = False  # the drawn settings did not work, so it ran with the user's
+    left_out: Mapping[str, str] = field(default_factory=dict)  # what the quick loop could not check, and why
     is_faultless: bool = False
     demands: Mapping[str, bool] = field(default_factory=dict)  # whether it has tested each
     missing_tests: tuple[str, ...] = ()  # the demands for whose sake alone it is unknown
@@ -114,6 +113,7 @@ class ExplorationResult:
     limits: dict[str, int | None] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
     faultless: int = 0  # seeds in which no fault had an effect, and the network had no noise
     redrawn: int = 0
+    left_out: dict[str, str] = field(default_factory=dict)
     demands: DemandCounts = field(default_factory=DemandCounts, compare=False)
 
     @property
@@ -129,6 +129,7 @@ class ExplorationResult:
         self.unproven += result.unproven
         self.faultless += result.is_faultless
         self.redrawn += result.is_redrawn
+        self.left_out |= result.left_out
         self.acted.update(result.acted)
         self.demands.add_run(result.demands)
         for name, is_reached in result.limits.items():
@@ -171,6 +172,9 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
 
 def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     """Returns this seed's run as a campaign. What an adversary does is known only once it has been simulated."""
+    find = try_first(campaign, rig, seed)
+    if find.campaign is not None:
+        return SwarmRun(find.shorten() if find.shorten else find.campaign, NetworkNoise())
     drawn = draw_seed(campaign, rig, seed)
     if isinstance(drawn, Attack) or _draws_own_options(campaign, rig):
         with suppress(RigError):  # boards that do not start fail in the same way when the campaign is run
@@ -224,9 +228,12 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     """Simulates and checks one seed. An error in Brownout itself becomes a verdict, so that other seeds continue."""
     started_s = read_processor_s()
     try:
-        drawn = draw_seed(campaign, rig, seed)
+        find = try_first(campaign, rig, seed)
+        drawn = SwarmRun(find.campaign, NetworkNoise()) if find.campaign else draw_seed(campaign, rig, seed)
+        simulated, is_redrawn = find.simulated, False
         with watch_limits(campaign.protocols) as limits:
-            drawn, simulated, is_redrawn = _simulate_seed(campaign, drawn, rig, seed)
+            if simulated is None:
+                drawn, simulated, is_redrawn = _simulate_seed(campaign, drawn, rig, seed)
         reached_states = coverage_states(simulated.history)
     except UsageError:
         raise
@@ -262,10 +269,11 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         acted,
         reached_states,
         limits if campaign.subject.runs_in_this_process and rig.rung != "chip" else {},
-        has_hang=_has_hang(simulated),
+        has_hang=shows_hang(simulated),
         settings=list_changed_settings(campaign, drawn.campaign) if violated_checks else (),
         remedy=next(filter(None, remedies), ""),
         is_redrawn=is_redrawn,
+        left_out=find.left_out,
         demands=collect_demands(other_checks),
         missing_tests=() if is_cut_short else tuple(list_missing_tests(other_checks)),
         is_faultless=not acted and (isinstance(drawn, Attack) or drawn.noise.is_disabled),
@@ -285,33 +293,12 @@ def _draws_own_options(campaign: Campaign, rig: Rig) -> bool:
 def _simulate_seed(campaign: Campaign, drawn: Attack | SwarmRun, rig: Rig, seed: int) -> SeedRun:
     """If the drawn settings are to blame for a violation, the seed is drawn again with the user's own."""
     simulated = _simulate_drawn_run(drawn, rig, seed)
-    if simulated.verdict == "invalid" and _draws_own_options(campaign, rig) and not _has_hang(simulated):
+    if simulated.verdict == "invalid" and _draws_own_options(campaign, rig) and not shows_hang(simulated):
         pinned = pin_settings(campaign, drawn.campaign)
-        if _are_settings_to_blame(pinned, drawn.campaign, simulated, rig, seed):
+        if are_settings_to_blame(pinned, drawn.campaign, simulated, rig, seed):
             drawn = draw_seed(pinned, rig, seed)
             return SeedRun(drawn, _simulate_drawn_run(drawn, rig, seed), True)
     return SeedRun(drawn, simulated, False)
-
-
-def _are_settings_to_blame(pinned: Campaign, drawn: Campaign, simulated: Simulated, rig: Rig, seed: int) -> bool:
-    """Whether the boards were merely slow, or fail without any fault unless they have the user's settings."""
-    failed = {check.name: check for check in simulated.found if check.verdict is Verdict.INVALID}
-
-    def fails_when_calm(options: ProtocolOptions, timing: Mapping[str, int]) -> bool:
-        calm = replace(drawn, faults=(), churn=None, options=options, timing=timing)
-        checks = simulate(plan(calm, rig, seed), rig, traced=False).found
-        return any(check.name in failed and check.verdict is Verdict.INVALID for check in checks)
-
-    if all((check.earliest or {}).get("remedy") == Remedy.RAISE_LIMIT for check in failed.values()):
-        return True
-    # A low limit within its declared range may hold boards up, but it never excuses a crash or a wrong result.
-    options = dict(pinned.options)
-    if any(check.kind not in (FindingKind.LATE, FindingKind.REFUSAL) for check in failed.values()):
-        for name in custom_protocol_names(pinned):
-            own_values = list_option_values(pinned, name)
-            times = {option: own_values[option] for option in list_time_options(pinned, name)}
-            options[name] = {**drawn.options.get(name, {}), **times}
-    return fails_when_calm(drawn.options, drawn.timing) and not fails_when_calm(options, pinned.timing)
 
 
 def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simulated:
@@ -319,7 +306,7 @@ def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simula
         return simulate(plan(drawn.campaign, rig, seed), rig, weather=drawn.noise, traced=False)
     simulated = drawn.run()
     # A violation counts only if the record shows it too, since that is what the user can run again and shrink.
-    if simulated.verdict == "invalid" and not _has_hang(simulated):
+    if simulated.verdict == "invalid" and not shows_hang(simulated):
         repeated = simulate(plan(drawn.campaign, rig, seed), rig, traced=False)
         if repeated.verdict == "invalid":
             return repeated
@@ -327,10 +314,6 @@ def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simula
         detail = f"{lost.name} failed, but not when the same faults were run again: {lost.detail}"
         return replace(repeated, found=[Check(UNREPEATED, Verdict.UNKNOWN, detail), *repeated.found])
     return simulated
-
-
-def _has_hang(simulated: Simulated) -> bool:
-    return any(finding.get("rule") == Rule.HANG for check in simulated.found for finding in check.findings)
 
 
 def _effective_fault_kinds(simulated: Simulated) -> tuple[str, ...]:

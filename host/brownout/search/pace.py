@@ -29,7 +29,7 @@ TRIAL_TIMING = {"tick_ms": 20, "resend_ms": 20}  # short, so that these are not 
 MIN_WAITS_IN_CAMPAIGN = 3  # what does not fit so often into the campaign is housekeeping, and no timeout
 MAX_WAIT_FACTOR = 10  # a wait comes from a time in milliseconds only if it is at most so many times that option
 
-_logs_by_trial: dict[object, WaitLog] = {}
+logs_by_trial: dict[object, WaitLog] = {}
 
 
 def make_calm_trial(campaign: Campaign, options: ProtocolOptions, duration_s: float, operation_count: int) -> Campaign:
@@ -54,7 +54,7 @@ def make_calm_trial(campaign: Campaign, options: ProtocolOptions, duration_s: fl
 def _run_trial(campaign: Campaign, options: ProtocolOptions, duration_s: float) -> WaitLog:
     settings = campaign.protocols, campaign.program, campaign.voters, campaign.timing, campaign.sim, campaign.workload
     key = (*campaign.sources.values(), repr((settings, options, duration_s)))
-    if key not in _logs_by_trial:
+    if key not in logs_by_trial:
         half_s = round(duration_s / 2, 3)
         faults = (FaultSpec("trial", "isolate", half_s, half_s, select=("b1",)),)
         trial = make_calm_trial(campaign, options, duration_s, TRIAL_OPERATIONS)
@@ -63,8 +63,8 @@ def _run_trial(campaign: Campaign, options: ProtocolOptions, duration_s: float) 
         # Code that does not start with these options is reported by the run that needs them.
         with suppress(RigError, UsageError), redirect_stdout(StringIO()):
             simulate(plan(trial, rig, 1), rig, parts=log.make_factories, traced=False, checked=False, examined=False)
-        _logs_by_trial[key] = log
-    return _logs_by_trial[key]
+        logs_by_trial[key] = log
+    return logs_by_trial[key]
 
 
 def _list_usual_waits_ms(campaign: Campaign, log: WaitLog) -> list[int]:

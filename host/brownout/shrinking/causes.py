@@ -45,9 +45,17 @@ MAX_TOLD_OWN_STEPS = 500  # of a campaign with steps, whose user has asked for t
 
 
 def find_causes(
-    plan: Plan, rig: Rig, noise: NetworkNoise | None, verdict: VerdictDocument, manifest: Mapping[str, Any]
+    plan: Plan,
+    rig: Rig,
+    noise: NetworkNoise | None,
+    verdict: VerdictDocument,
+    manifest: Mapping[str, Any],
+    is_drawn: bool = False,
 ) -> Causes | None:
-    """None unless the run was simulated or had steps, and something is found that is enough to break the same rule."""
+    """None unless the run was simulated or had steps, and something is found that is enough to break the same rule.
+
+    is_drawn: the search has written the plan, so its steps may be abridged.
+    """
     first = find_first_check(verdict)
     is_short = rig.rung == "sim" and 0 < _estimate_calls(plan, manifest) <= MAX_RECORDED_CALLS
     has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
@@ -59,7 +67,7 @@ def find_causes(
     # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.
     try:
         with redirect_stdout(StringIO()), raise_gc_threshold():
-            found = _shrink_failure(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"])
+            found = _shrink_failure(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"], is_drawn)
     except Exception as error:
         if not isinstance(error, RigError | UsageError) and user_code_location(error) is None:
             warnings.warn(
@@ -98,7 +106,7 @@ def _estimate_calls(plan: Plan, manifest: Mapping[str, Any]) -> float:
     return calls * max(1.0, plan.duration_s * 1e9 / ended_ns)
 
 
-def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str) -> FurtherCauses:
+def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name: str, is_drawn: bool) -> FurtherCauses:
     """Finds the fewest steps that break the rule, or else the fewest faults. Empty if the simulator keeps the rule."""
     recording = Recording(replace(plan, rig=rig.name, rung=rig.rung), rig, noise)
     if (check := find_violated_check(recording.run.history, check_name)) is None:
@@ -109,6 +117,7 @@ def _shrink_failure(plan: Plan, rig: Rig, noise: NetworkNoise | None, check_name
         # A check may also object to a run that stops after its steps. The story has to go on as far as the run did.
         is_late = comes_after_steps(check, recording.run.history)
         ordered = sorted(drafts, key=lambda draft: draft.needs_ending != is_late)
+        ordered = [draft._replace(is_from_file=not is_drawn) for draft in ordered]
         own_steps = next(filter(None, (tell_steps(draft, trials, {}) for draft in ordered)), None)
         return {} if own_steps is None else {"shrunk": own_steps}
 

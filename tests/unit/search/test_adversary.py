@@ -169,7 +169,7 @@ def test_storm_of_messages_ends_the_run_as_a_finding(tmp_path, rounds, violated)
 
 def test_benchmark_counts_a_miss_as_dearer_than_any_find():
     share, median = summarise_finds({"a": 1.0, "b": 5.0, "c": 40.0, "d": None}, 60.0, "alone")
-    assert (share.value, share.note, share.meets_target) == (75.0, "3 of 4; missed: d", True)
+    assert (share.value, share.note, share.meets_target) == (75.0, "3 of 4; missed: d", False)
     assert median.value == 22.5
     assert summarise_finds({"a": 1.0, "b": None}, 60.0, "alone")[1].value is None
 
@@ -177,7 +177,7 @@ def test_benchmark_counts_a_miss_as_dearer_than_any_find():
 @pytest.mark.long
 def test_benchmark_searches_with_and_without_invariants():
     with Workbench(lambda *_progress: None) as workbench:
-        found = measure(workbench, [BUGS["merge-skipped"]], limit_s=600)
-        missed = measure(workbench, [BUGS["merge-skipped"]], limit_s=0)
+        found = measure(workbench, [BUGS["merge-skipped"]], limit_s=600, first_seeds=[1])
+        missed = measure(workbench, [BUGS["merge-skipped"]], limit_s=0, first_seeds=[1])
     assert [row.value for row in found[::2]] == [100, 100]
     assert [row.value for row in missed] == [0, None, 0, None]

@@ -70,7 +70,7 @@ def test_waits_are_seen_without_timers(tmp_path, condition):
 
 
 def test_finding_names_the_changed_settings(tmp_path):
-    (find,) = explore_seeds(write_election(tmp_path), range(1, 30), SIM_RIG, jobs=1).violations
+    (find,) = explore_seeds(write_election(tmp_path), range(6, 30), SIM_RIG, jobs=1).violations
     assert "poll.patience_ms 300 → 60" in find.settings
 
 
@@ -121,5 +121,5 @@ def test_listed_operations_get_verdicts(tmp_path):
 def test_violation_that_does_not_repeat_is_reported(tmp_path):
     (token := tmp_path / "token").touch()
     check = f"import os\ndef always(boards):\n if os.path.exists(p := {str(token)!r}): os.remove(p); assert 0, 'once'"
-    result = try_seed(write_election(tmp_path, check=check), SIM_RIG, 1)
+    result = try_seed(write_election(tmp_path, check=check), SIM_RIG, 3)
     assert (result.verdict, result.unknown) == ("unknown", (UNREPEATED,)) and result.detail.endswith("once")

@@ -1,7 +1,7 @@
-"""Measures the search: how many published bugs it finds within a CPU minute each, and what a find costs.
+"""Measures the search: how many published bugs it finds within 20 CPU seconds each, and what a find costs.
 
-Each bug is planted in a protocol such as a user would write, and searched from seed 1 with that protocol's ordinary
-campaign: first with a check of its events only, and then with its invariants too.
+Each bug is planted in a protocol such as a user would write, and searched with that protocol's ordinary campaign: first
+with a check of its events only, and then with its invariants too. Its cost is the median of five trials.
 """
 
 from __future__ import annotations
@@ -14,16 +14,23 @@ from pathlib import Path
 
 from ... import load_rig, read_campaign
 from ...errors import RigError
+from ...search.custom_protocols import forget_trials
 from ...search.explore import try_seed
 from ...subjects.protocols.published_bugs import CAMPAIGN_FILE, PublishedBug, list_published_bugs, write_protocol
 from .measurements import Measurement
 from .workbench import Workbench
 
-LIMIT_S = 60.0
-TARGET_PERCENT, TARGET_MEDIAN_S = 75.0, 30.0
+LIMIT_S = 20.0
+FIRST_SEEDS = (1, 1001, 2001, 3001, 4001)  # of the trials
+TARGET_PERCENT, TARGET_MEDIAN_S = 95.0, 1.5
 
 
-def measure(workbench: Workbench, bugs: Sequence[PublishedBug] = (), limit_s: float = LIMIT_S) -> list[Measurement]:
+def measure(
+    workbench: Workbench,
+    bugs: Sequence[PublishedBug] = (),
+    limit_s: float = LIMIT_S,
+    first_seeds: Sequence[int] = FIRST_SEEDS,
+) -> list[Measurement]:
     """bugs: by default, all."""
     measurements = []
     for has_invariants, label in ((False, "without invariants"), (True, "with invariants")):
@@ -32,22 +39,26 @@ def measure(workbench: Workbench, bugs: Sequence[PublishedBug] = (), limit_s: fl
             workbench.progress(f"{bug.protocol}, {bug.name}, {label}", 0, 1)
             folder = workbench.folder / label / bug.name
             write_protocol(bug, folder, has_invariants=has_invariants)
-            costs_s[bug.name] = _measure_cost_of_find(folder / CAMPAIGN_FILE, limit_s)
+            cost_s = statistics.median(
+                _measure_cost_of_find(folder / CAMPAIGN_FILE, one, limit_s) for one in first_seeds
+            )
+            costs_s[bug.name] = cost_s if cost_s <= limit_s else None
         measurements += summarise_finds(costs_s, limit_s, label)
     return measurements
 
 
-def _measure_cost_of_find(campaign_file: Path, limit_s: float) -> float | None:
-    """The CPU seconds until the first violation; None if there is none within the limit."""
+def _measure_cost_of_find(campaign_file: Path, first_seed: int, limit_s: float) -> float:
+    """The CPU seconds until the first violation, or until the search has passed the limit."""
+    forget_trials()
     campaign, rig, started_s = read_campaign(campaign_file), load_rig("sim"), time.process_time()
-    for seed in itertools.count(1):
+    for seed in itertools.count(first_seed):
         result = try_seed(campaign, rig, seed)
         if result.verdict == "error":
             raise RigError(f"seed {seed} of {campaign_file}: {result.detail}")
         cost_s = time.process_time() - started_s
         if cost_s > limit_s or result.is_violation:
             break
-    return cost_s if cost_s <= limit_s else None
+    return cost_s
 
 
 def summarise_finds(costs_s: Mapping[str, float | None], limit_s: float, label: str) -> list[Measurement]:

@@ -73,6 +73,8 @@ def rerun_manifest_keys(
         campaign.source,
         {file.parent for file in (resources.bundled_campaigns() | resources.bundled_outage_campaigns()).values()},
     )
+    if from_explore and campaign.steps:  # it shows the bug also when the search has changed
+        keep_campaign(campaign, folder)
     if rig_argument is None or (from_explore and campaign_argument is None):
         return firmware_keys
     if not from_explore and (campaign_argument is None or not _is_as_in_file(campaign, campaign_argument)):

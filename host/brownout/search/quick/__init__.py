@@ -4,7 +4,7 @@
     links.py      which of their messages arrive
     paths.py      makes a protocol report the path that each step takes through its code
     relations.py  says how a board's state relates to that of the others
-    archive.py    keeps the moments at which those were rare
+    moments.py    notes when those were rare, in the archives of archive.py, and goes back there
     rollouts.py   makes short runs with random faults, mostly from such a moment
     endings.py    ends each with what the boards owe; rules.py applies the checks
     steps.py      writes a suspect run as a campaign; shortening.py leaves out what that does not need

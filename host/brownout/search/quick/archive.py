@@ -14,7 +14,7 @@ from random import Random
 from typing import Generic, TypeVar
 
 MOMENTS_PER_CELL = 4
-CANDIDATE_COUNT = 12  # so many cells compete for each pick
+CANDIDATE_COUNTS = (3, 12, 24)  # so many cells compete for a pick
 Moment = TypeVar("Moment")
 
 
@@ -39,19 +39,20 @@ class Archive(Generic[Moment]):
         self._cells_by_bit = defaultdict[int, list[tuple[int, int]]](list)  # the number and the bits of each
         self._partners = defaultdict[int, int](int)  # bit -> the bits with which it has occurred
 
-    def note_step(self, board: int, bits: int, rollout: int, length: int) -> None:
-        """Each cell keeps a sample of its rollouts, and prefers short histories."""
+    def note_step(self, board: int, bits: int, rollout: int, length: int) -> int:
+        """Returns how many rollouts have reached its cell. That keeps some of them, and prefers short ones."""
         cell = self._cell_by_bits.get(bits) or self._find_cell(bits)
         if cell.last_rollout == rollout:
-            return
+            return cell.hit_count
         cell.last_rollout = rollout
         cell.hit_count += 1
         if len(cell.moments) < MOMENTS_PER_CELL:
             cell.moments.append((length, self._take_moment(board)))
-            return
+            return cell.hit_count
         index = cell.hit_count % MOMENTS_PER_CELL
         if self._random.random() * cell.hit_count < (12 if length < cell.moments[index][0] else 1):
             cell.moments[index] = length, self._take_moment(board)
+        return cell.hit_count
 
     def _find_cell(self, bits: int) -> Cell[Moment]:
         newly_paired, rest, youngest = 0, bits, 0
@@ -75,11 +76,12 @@ class Archive(Generic[Moment]):
         cell = self._cell_by_bits[bits] = self._cells[youngest]
         return cell
 
-    def pick(self) -> Moment | None:
+    def __len__(self) -> int:
+        return len(self._cells)
+
+    def pick(self) -> Moment:
         """A moment of a cell that few rollouts have reached, and from which few have started."""
-        if not self._cells:
-            return None
-        candidates = self._random.choices(self._cells, k=CANDIDATE_COUNT)
+        candidates = self._random.choices(self._cells, k=self._random.choice(CANDIDATE_COUNTS))
         cell = min(candidates, key=lambda cell: cell.hit_count**0.6 * (cell.pick_count + 2))
         cell.pick_count += 1
-        return self._random.choice(cell.moments)[1] if cell.moments else None
+        return self._random.choice(cell.moments)[1]

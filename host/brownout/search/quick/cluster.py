@@ -23,6 +23,7 @@ from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan, plan
 from ...config.rig.file import Rig
 from ...consistency.workloads import client_operations, operation_definition, operation_id
+from ...execution.recording.recording import genesis_journal
 from ...execution.session import RunSession
 from ...history.types import BoardEvent
 from ...labs.simulated.observer import copy_plain_value
@@ -42,6 +43,7 @@ from .snapshots import Snapshot, Variable, list_variables
 NS_PER_MS = 1_000_000
 NEVER_MS = 1 << 60
 BOOT_INFO = ("lean", "", bytes(8), "reset")
+WRAPPER_CLASSES = ("Hooked", "Reporting")  # we derive these from a user's class, and they always have `on_tick`
 KEYS_PER_PART_BITS = 8  # journal keys that differ only in these bits count as one part, such as a log
 LASTING = 1  # among the effects of a step: it has stored or reported something
 Letter = tuple[int, int, int, bytes, int]  # sender, receiver, kind, the encoded message, when it was sent
@@ -69,13 +71,17 @@ class Setting:
         return plan(self.campaign, self.rig, self.seed)
 
     @cached_property
+    def _testbed(self) -> SimTestbed:
+        return SimTestbed(self.plan, self.rig)
+
+    @cached_property
     def session(self) -> RunSession:
-        """That of an ordinary run, which never begins. It has the boards' configurations, and the manifest."""
-        return RunSession(self.plan, self.rig, InMemoryRunRecorder(self.plan), SimTestbed(self.plan, self.rig))
+        """That of an ordinary run, which never begins. It has the manifest."""
+        return RunSession(self.plan, self.rig, InMemoryRunRecorder(self.plan), self._testbed)
 
     @cached_property
     def configs(self) -> list[Any]:
-        return [board.config for board in self.session.testbed.world.boards.values()]  # type: ignore[attr-defined]
+        return [board.config for board in self._testbed.world.boards.values()]
 
     @cached_property
     def routes(self) -> dict[int, dict[int, list[int]]]:
@@ -96,7 +102,7 @@ class LeanCluster:
     """
 
     def __init__(self, campaign: Campaign) -> None:
-        self.executed_call_count = self.message_count = 0
+        self.executed_call_count = self.message_count = self.branch_bits = 0
         self.on_step: Callable[[int, int, int], None] | None = None
         self.queue: deque[Letter] = deque()
         self._protocols, self._codes, bit_count = campaign.protocols, {}, 1
@@ -107,9 +113,11 @@ class LeanCluster:
             use = find_hook_use(source)
             appendix = hooking_code(file, source) if use.needs_start or use.sets_timers else ""
             appendix += reporting_code(file, source) if uses_clock else ""
-            self._codes[name], bit_count = compile_with_paths(file, source, appendix, bit_count)
+            self._codes[name], bit_count, branch_bits = compile_with_paths(file, source, appendix, bit_count)
+            self.branch_bits |= branch_bits
         self.bits = make_bit_table(bit_count)
-        self._has_ticks = any("on_tick" in campaign.sources.get(f"{name}.py", "on_tick") for name in self._protocols)
+        self._has_ticks = True
+        self._own_index = max(map(campaign.protocols.index, custom_protocol_names(campaign)), default=-1)
         self._stateless_modules: list[ModuleType] = []
         self.trees = [ast.parse(source) for source in campaign.sources.values()]
         self._assigned_names = {name for tree in self.trees for name in _list_assigned_names(tree)}
@@ -136,7 +144,8 @@ class LeanCluster:
         self._is_observed = self.rules.always is not None and bool(setting.plan.observed_protocols)
         self.queue.clear()
         for board in self.boards:
-            self._boot(board, create_empty_journal())
+            self._boot(board, self.flash_journal(board))
+        self._has_ticks = any(map(_has_own_tick, self.nodes[1].protocols))
         for board in self.boards:
             self._connect(board)
             if START_KEY in self.nodes[board].config.options:
@@ -220,6 +229,9 @@ class LeanCluster:
         self._tick_times_ms[board] = self.now_ms + self.setting.configs[0].tick_ms
         self._run_step(board, start_node)
 
+    def flash_journal(self, board: int) -> MemoryJournal:
+        return MemoryJournal(genesis_journal(vars(self.setting.configs[board - 1])), schema.JOURNAL_VALID)
+
     def create_node(self, board: int, journal: MemoryJournal) -> tuple[Any, list[Variable]]:
         """Boots a node, which is not part of the cluster yet. Also returns the variables of its modules."""
         with own_modules(self._protocols, self._codes, self._stateless_modules) as modules:
@@ -290,6 +302,10 @@ class LeanCluster:
             self.events[board].append(event)
         return effects
 
+    def find_protocol(self, node: Any) -> Any:
+        """The last of the user's protocols, or else the last of all."""
+        return node.protocols[self._own_index]
+
     def observe(self, board: int) -> dict[str, Any]:
         values: dict[str, Any] = {}
         for name in self.setting.plan.observed_protocols:
@@ -313,8 +329,9 @@ class LeanCluster:
             raise SuspicionError("invariants")
 
 
-def create_empty_journal() -> MemoryJournal:
-    return MemoryJournal({schema.JOURNAL_GENESIS: b""}, schema.JOURNAL_VALID)
+def _has_own_tick(protocol: object) -> bool:
+    classes = (base for base in type(protocol).__mro__ if base.__name__ not in WRAPPER_CLASSES)
+    return any("on_tick" in vars(base) for base in classes)
 
 
 def _list_assigned_names(tree: ast.AST) -> list[str]:

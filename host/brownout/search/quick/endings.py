@@ -5,7 +5,9 @@ That also brings hidden damage to light, since it makes boards decide, answer an
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import NamedTuple
 
@@ -21,7 +23,6 @@ from .rules import QuickRules
 PATIENCE = 1.5  # boards get so many times their deadline
 MAX_DEADLINE_S = 30.0  # the ordinary run waits for the rest of a longer one
 FURTHER_TRIES = 2  # a stall has to recur so often with other random numbers
-QUORUM_SHARE = 0.6  # of the endings, if the boards promise anything beside a cut
 MAX_READ_KEYS = 3
 SERVED, STATUSES = ("ok", *DATA_ANSWERS), tuple(STATUS_NAMES.values())
 MAX_MESSAGES = 6000  # boards that send so many without a result have missed their deadline too
@@ -51,7 +52,7 @@ class Suspect(NamedTuple):
 
 
 class Ending:
-    """Each rollout sets timeout_ms, the protocol's, and key_count, the number of keys that its clients use."""
+    """The last part of each rollout. That sets timeout_ms, the protocol's, and key_count, for its clients."""
 
     def __init__(self, cluster: LeanCluster, links: Links, rules: QuickRules, random: Random) -> None:
         self._cluster, self._links, self._rules, self._random = cluster, links, rules, random
@@ -64,11 +65,11 @@ class Ending:
         self._needs = progress_needs(campaign)
         self._may_split = "split" in links.allowed and not campaign.network
 
-    def run(self, focus: int) -> None:
-        """Raises SuspicionError. focus: the board that has last done something rare."""
+    def run(self, boards: Sequence[int], quorum_share: float) -> None:
+        """Raises SuspicionError. boards: in the order in which they join a quorum, if only that has to work."""
         self._links.calm_down()
         self._last_message_count = self._cluster.message_count + MAX_MESSAGES
-        is_whole = not self._may_split or self._random.random() > QUORUM_SHARE or not self._test_quorum(focus)
+        is_whole = not (self._may_split and self._random.random() < quorum_share and self._test_quorum(boards))
         # Some of a user's checks count on boards that have converged.
         if is_whole or self._rules.find_broken_rule():
             self._test_all_boards()
@@ -91,45 +92,46 @@ class Ending:
             if self._rules.find_broken_rule():
                 raise SuspicionError(shorter)
 
-    def _test_quorum(self, focus: int) -> bool:
+    def _test_quorum(self, boards: Sequence[int]) -> bool:
         """Returns whether fewer than all boards owe anything."""
         cluster, random = self._cluster, self._random
         spec = random.choice(self._specs) if self._specs else None
         needs = (spec.needs or self._needs or NEEDS_ALL) if spec else NEEDS_ALL
         if needs == NEEDS_ALL and cluster.rules.eventually is None:
             return False
-        # The boards that were ahead or cut off mostly stay outside, so that the others have to do without them.
-        voters = random.sample(range(1, cluster.setting.campaign.voters + 1), cluster.setting.campaign.voters)
-        if random.random() < 0.4:
-            voters.sort(key=lambda board: board in self._links.minority)
-        if random.random() < 0.6:
-            voters.sort(key=lambda board: board == focus)
+        voters = [board for board in boards if board <= cluster.setting.campaign.voters]
         quorum = voters[: 1 if needs == NEEDS_NONE else len(voters) // 2 + 1]
         outside = [board for board in cluster.boards if board not in quorum]
         groups = [quorum, outside] if outside else [quorum]
         self._links.connect(groups)
         if cluster.rules.eventually is not None and (needs == NEEDS_ALL or random.random() < 0.5):
             self._require("eventually", groups, False, lambda: self._wait_for_agreement(groups))
-        if spec is None or needs == NEEDS_ALL:
-            return True
+        if spec is not None and needs != NEEDS_ALL:
+            self._test_service(spec, groups)
+        return True
 
-        # Any operation of the same group shows progress, but a read does not if the group has writes.
-        group = [other for other in self._specs if other.needs == spec.needs]
-        owed = [other.name for other in group if not other.is_read and not other.may_stay_busy]
+    def _test_service(self, spec: ClientOperation, groups: Sequence[Sequence[int]]) -> None:
+        """The first group has to serve that operation, or another that needs the same. Reads show no progress."""
+        random, quorum = self._random, groups[0]
+        alike = (other for other in self._specs if other.needs == spec.needs)
+        owed = [other.name for other in alike if not (other.is_read or other.may_stay_busy)]
         reads = [other.name for other in self._specs if other.is_read]
         if reads and random.random() < 0.7:
             self._serve(reads, quorum, 6 * self.timeout_ms)
         if owed:
             random.shuffle(owed)
             self._require("majority", groups, True, lambda: self._serve(owed, quorum, self._progress_ms))
-        # Those outside must not answer from what they knew, whatever reaches them.
-        for board in outside if reads else ():
-            if random.random() < 0.5:
-                self._ask(random.choice(reads), board)
-                if self._links.may_echo and random.random() < 0.4:
+        if reads and len(groups) > 1:
+            self._read_outside(reads, groups[1])
+
+    def _read_outside(self, reads: Sequence[str], boards: Sequence[int]) -> None:
+        """Boards outside the quorum must not answer from what they knew, whatever reaches them."""
+        for board in boards:
+            if self._random.random() < 0.5:
+                self._ask(self._random.choice(reads), board)
+                if self._links.may_echo and self._random.random() < 0.4:
                     self._links.echo(board, WHOLE_PAST)
                 self._links.drain()
-        return True
 
     def _test_all_boards(self) -> None:
         cluster, random = self._cluster, self._random
@@ -208,16 +210,23 @@ class Ending:
     ) -> bool:
         """Asks the boards in turn for these operations, until one answers with one of the statuses."""
         cluster, asked = self._cluster, list[Operation]()
-        until_ms, turn = cluster.now_ms + limit_ms, self._random.randrange(len(boards))
+        until_ms, first = cluster.now_ms + limit_ms, self._random.randrange(len(boards))
 
         def is_served() -> bool:
             return any(operation.status in statuses for operation in asked)
 
-        while not self._is_past(until_ms):
-            turn, pause_ms = turn + 1, max(self.timeout_ms / 2, min(len(asked), 10) * self.timeout_ms / 4)
-            board = boards[turn % len(boards)]
-            asked.append(self._ask(names[len(asked) // len(boards) % len(names)], board))
-            if self._wait(pause_ms, is_served):
+        for count in itertools.count():
+            if self._is_past(until_ms):
+                break
+            board, name = boards[(first + count) % len(boards)], names[count // len(boards) % len(names)]
+            # A client that may repeat its request does so, since many waiting clients would only cost time.
+            may_repeat = len(boards) > 1 and asked and asked[-1].operation == name and not asked[-1].status
+            repeat = cluster.clients.draw_repeat(asked[-1].client, board) if may_repeat else None
+            if repeat is not None and repeat.board == board:
+                cluster.ask(repeat)
+            else:
+                asked.append(self._ask(name, board))
+            if self._wait(min(max(count, 2), 10) * self.timeout_ms / 4, is_served):
                 return True
         return False
 
@@ -279,6 +288,6 @@ class Ending:
             value = value or (spec.further and spec.further(None))
             while True:
                 read = self._ask(name, board, key, value)
-                self._wait(2 * self.timeout_ms, lambda read=read: read.status)  # type: ignore[misc]
+                self._wait(2 * self.timeout_ms, partial(getattr, read, "status"))
                 if read.status != "ok" or spec.further is None or (value := spec.further(read)) is None:
                     break

@@ -13,6 +13,8 @@ FAULT_KINDS = frozenset(("reset", "cut", "split", "one_way", "drop", "duplicate"
 MAX_PER_MOMENT = 300  # further messages arrive at the next one
 MAX_QUEUE = 2000  # a longer one is a storm
 MAX_HELD = 60
+MAX_HELD_WITHOUT_COPIES = 2  # a protocol that cannot tell copies apart cannot tell how old a whole burst is, either
+MAX_DOUBLES = 20  # in one rollout; the answers to doubles are doubled again, which could make a storm
 STORM = "storm"
 HEADER_FIELDS = 6
 WHOLE_PAST = 300  # messages
@@ -35,23 +37,26 @@ class Links:
         self.calm_down()
 
     def calm_down(self) -> None:
-        self._loss, self._lost_kind, self._doubled_kind, self._is_shuffled, self._holds = 0.0, 0, 0, False, False
-        self._doubling_board = self._double_count = 0
+        self._loss, self._lost_kind, self._is_shuffled, self._max_held = 0.0, 0, False, 0
+        self._doubled_kind = self._doubling_board = self._double_count = 0
 
-    def draw_noise(self, kinds: Sequence[int]) -> None:
-        """kinds: those of the protocol's messages."""
+    def draw_noise(self) -> None:
         draw, choose = self._random.random, self._random.choice
         self.calm_down()
-        self._is_shuffled, self._holds = draw() < 0.25, "hold" in self.allowed and draw() < 0.3
+        self._is_shuffled = draw() < 0.25
+        if "hold" in self.allowed and draw() < 0.3:
+            self._max_held = MAX_HELD if self.may_echo else MAX_HELD_WITHOUT_COPIES
+        # Half of the time, a kind is drawn by how common it is.
+        kinds = [letter[2] for letter in self._cluster.past[1][-50:] if draw() < 0.5] if draw() < 0.5 else []
+        kinds = kinds or self._cluster.find_protocol(self._cluster.nodes[1]).kinds or [0]
         if "drop" in self.allowed:
-            self._loss = choose((0, 0, 0, 0.05, 0.25))
-            self._lost_kind = choose(kinds) if kinds and draw() < 0.3 else 0
-        if "duplicate" in self.allowed and kinds and draw() < 0.5:
-            self._doubled_kind = choose(kinds)
+            self._loss, self._lost_kind = choose((0, 0, 0, 0.05, 0.25)), choose(kinds) * (draw() < 0.3)
+        if "duplicate" in self.allowed and draw() < 0.5:
+            self._doubled_kind, self._double_count = choose(kinds), MAX_DOUBLES
 
     def double_next_messages(self, board: int) -> None:
-        """Only a few, since the answers to doubles would be doubled again."""
-        self._doubling_board, self._double_count = board, 4 * ("duplicate" in self.allowed)
+        if "duplicate" in self.allowed:
+            self._doubling_board, self._double_count = board, self._double_count or 4
 
     def connect(self, groups: Iterable[Sequence[int]]) -> None:
         self.hearers = {board: frozenset(group) for group in groups for board in group}
@@ -73,20 +78,22 @@ class Links:
             letter = self._take_any() if self._is_shuffled else queue.popleft()
             loss = 0.8 if letter[2] == self._lost_kind else self._loss
             if letter[1] not in self.hearers[letter[0]] or (loss and draw() < loss):
-                if self._holds and len(self.held) < MAX_HELD:
+                if len(self.held) < self._max_held:
                     self.held += (letter,)
                 continue
             deliver(letter)
-            if self._double_count and letter[1] == self._doubling_board:
+            if self._double_count and (letter[1] == self._doubling_board or letter[2] == self._doubled_kind):
                 self._double_count -= 1
                 deliver(letter)
-            elif letter[2] == self._doubled_kind and draw() < 0.7:
-                deliver(letter)
+        self._check_backlog()
+        return False
+
+    def _check_backlog(self) -> None:
+        queue = self._cluster.queue
         if len(queue) > MAX_QUEUE:
             raise SuspicionError(STORM)
         if queue and "hold" not in self.allowed:
             raise BadLuckError
-        return False
 
     def _take_any(self) -> Letter:
         queue = self._cluster.queue

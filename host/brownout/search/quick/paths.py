@@ -43,7 +43,7 @@ WATCHERS |= {"min": _watch_order(min), "max": _watch_order(max), "truth": _watch
 
 class Instrumenter(ast.NodeTransformer):
     def __init__(self, bit_count: int) -> None:
-        self.bit_count = bit_count
+        self.bit_count, self.branch_bits = bit_count, 0
 
     def _take_bits(self, count: int) -> int:
         self.bit_count += count
@@ -57,7 +57,9 @@ class Instrumenter(ast.NodeTransformer):
     def visit_If(self, node: ast.If | ast.For | ast.While) -> ast.stmt:
         self.generic_visit(node)
         path = ast.Subscript(ast.Name("_brownout_path", ast.Load()), ast.Constant(0), ast.Store())
-        node.body.insert(0, ast.AugAssign(path, ast.BitOr(), ast.Constant(self._take_bits(1))))
+        bit = self._take_bits(1)
+        self.branch_bits |= bit
+        node.body.insert(0, ast.AugAssign(path, ast.BitOr(), ast.Constant(bit)))
         return node
 
     visit_For = visit_While = visit_If
@@ -90,12 +92,13 @@ def reads_clock(node: ast.AST) -> bool:
 
 
 @lru_cache(MAX_CACHED_FILES)
-def compile_with_paths(file: str, source: str, appendix: str, bit_count: int) -> tuple[CodeType, int]:
-    """Returns the code, and how many bits are in use with it. appendix: our own code, which reports nothing."""
+def compile_with_paths(file: str, source: str, appendix: str, bit_count: int) -> tuple[CodeType, int, int]:
+    """Returns the code, how many bits are then in use, and those of its branches. appendix: reports nothing."""
     instrumenter = Instrumenter(bit_count)
     tree = instrumenter.visit(ast.parse(source))
     tree.body = ast.parse(_IMPORT).body + tree.body + ast.parse(appendix).body
-    return compile(ast.fix_missing_locations(tree), file, "exec", dont_inherit=True), instrumenter.bit_count
+    code = compile(ast.fix_missing_locations(tree), file, "exec", dont_inherit=True)
+    return code, instrumenter.bit_count, instrumenter.branch_bits
 
 
 def make_bit_table(used_count: int) -> defaultdict[Hashable, int]:

@@ -23,8 +23,10 @@ from ...labs.simulated.watchdog import interrupt_endless_loops
 from ...shrinking.causes import shorten_steps
 from ...shrinking.trials import BUILT_IN_CHECKS
 from ..adversary.setting import with_few_boards, with_short_times
-from ..assumptions import list_excluded_kinds
+from ..assumptions import list_excluded_kinds, pin_settings
+from ..blame import are_settings_to_blame, shows_hang
 from ..custom_protocols import list_waits_ms
+from ..pace import observe_waits_ms
 from .cluster import BadLuckError, LeanCluster, Setting, SuspicionError
 from .endings import Suspect
 from .rollouts import Rollouts
@@ -35,6 +37,7 @@ BOARD_COUNTS = ((3, 5), (3, 5), (3, 5), (3, 4))  # a seed takes one of these pai
 SEEDS_PER_COUNT = 3  # of the boards' random numbers
 LOW_LIMITS_SHARE = 0.75  # of the seeds that vary the settings
 USUAL_TIMEOUT_MS = 200  # for code that shows no waits
+CALM_TRIAL_S = 3.0  # of the run without faults that shows whether drawn settings work at all
 STEPS_PER_CALL = 4  # a call of the ordinary simulator takes as long as so many steps of the quick loop
 MAX_REFUTATIONS = 3  # of one rule; then the quick loop evidently cannot judge it
 LEFT_OUT_FACTOR = 3  # if it has to leave a check out, it gets so much less time
@@ -64,19 +67,11 @@ def find_obstacle(campaign: Campaign) -> str:
 class QuickSearch:
     """One seed's quick loop.
 
-    varies_settings: it draws options and timing as the adversary does. is_genuine: may reject a violation.
+    varies_settings: it draws options and timing, as the adversary does.
     """
 
-    def __init__(
-        self,
-        campaign: Campaign,
-        rig: Rig,
-        seed: int,
-        *,
-        varies_settings: bool = False,
-        is_genuine: Callable[[Campaign, Simulated], bool] = lambda _campaign, _simulated: True,
-    ) -> None:
-        self._rig, self._seed, self._is_genuine = rig, seed, is_genuine
+    def __init__(self, campaign: Campaign, rig: Rig, seed: int, *, varies_settings: bool = False) -> None:
+        self._campaign, self._rig, self._seed, self._varies_settings = campaign, rig, seed, varies_settings
         random = Random(f"quick {campaign.name}:{seed}")
         calm = replace(campaign, faults=(), waits=(), nemesis=None, churn=None, steps=(), leading=None, as_written=None)
         calm = replace(calm, cut_off_kinds=(), left_out=(), checks=replace(campaign.checks, operations_at_least=0))
@@ -86,7 +81,8 @@ class QuickSearch:
             Setting(with_few_boards(calm, [count], random), rig, calm.timing.get("seed", random.randrange(1 << 30)))
             for count in random.choice(BOARD_COUNTS) * SEEDS_PER_COUNT
         ]
-        waits_ms = list_waits_ms(campaign, calm.options)[:3] or [USUAL_TIMEOUT_MS]
+        list_waits = list_waits_ms if varies_settings else observe_waits_ms
+        waits_ms = list_waits(campaign, calm.options)[:3] or [USUAL_TIMEOUT_MS]
         timeouts_ms = [max(2 * settings[0].configs[0].tick_ms, wait_ms) for wait_ms in waits_ms]
         self.cluster, self._timeout_ms = LeanCluster(calm), timeouts_ms[0]
         self._make_rollouts = partial(Rollouts, self.cluster, settings, timeouts_ms, random)
@@ -106,8 +102,8 @@ class QuickSearch:
         with self.running():
             try:
                 left_out = self.rollouts.rules.left_out
-            except SuspicionError:  # the boards do not start, as any ordinary run shows
-                return Find()
+            except SuspicionError as error:
+                return Find(left_out={"the protocol": f"its boards do not start there: {error.__cause__!r}"})
             while self.cluster.executed_call_count * (LEFT_OUT_FACTOR if left_out else 1) < step_count:
                 if (suspect := self.find_suspect()) is None:
                     continue
@@ -140,11 +136,17 @@ class QuickSearch:
             failed = [check for check in failed if check.name in BUILT_IN_CHECKS or check.name == "crashes"]
         if not suspect.is_stall:  # a missed deadline counts only if it has recurred with other random numbers
             failed = [check for check in failed if check.kind not in (FindingKind.LATE, FindingKind.REFUSAL)]
-        return Find(campaign, simulated) if failed and self._is_genuine(campaign, simulated) else None
+        return Find(campaign, simulated) if failed and not self._is_due_to_settings(campaign, simulated) else None
+
+    def _is_due_to_settings(self, found: Campaign, simulated: Simulated) -> bool:
+        if not self._varies_settings or shows_hang(simulated):
+            return False
+        calm = replace(found, steps=(), leading=None, workload=self._campaign.workload, duration_s=CALM_TRIAL_S)
+        return are_settings_to_blame(pin_settings(self._campaign, found), calm, simulated, self._rig, self._seed)
 
     def _shorten(self, suspect: Suspect, find: Find) -> Campaign:
         assert find.campaign is not None and find.simulated is not None
-        if any(crash.get("is_hang") for crash in find.simulated.history.manifest.get("crashes", ())):
+        if shows_hang(find.simulated):
             return find.campaign
         # To leave a delivery out is to lose that message. Only the ordinary shrinker can let it arrive by itself.
         if not list_excluded_kinds(find.campaign).isdisjoint(("drop", "split", "hold", "duplicate")):

@@ -6,6 +6,8 @@ import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 from ...util.ddmin import minimal_failing_subset
@@ -53,7 +55,7 @@ class Shortener:
                 self._remove_sorts(find_sort)
             # Requests and restarts are few, and most other inputs only follow from them.
             self._remove_some(lambda entry: type(entry.input) in (Request, int))
-            self._remove_sorts(SORTERS[1])
+            self._remove_sorts(_sort_idle_message)
             self._remove_some(lambda _entry: True)
         self.found.sort(key=lambda suspect: sum(entry is not None for entry in suspect.trail))
         return (self.found[index] for index in (0, 3, 15, 63) if index < len(self.found))
@@ -148,12 +150,25 @@ class Shortener:
         return None
 
 
+def _sort_message(entry: Entry, start: int, stop: int) -> object:
+    """A part of a message's sender, receiver and kind, and whether it came at once. None for another input."""
+    return (entry.input[start:stop], entry.is_prompt) if type(entry.input) is tuple else None
+
+
+def _sort_idle_message(entry: Entry) -> object:
+    return _sort_message(entry, 2, 3) if entry.is_idle else None
+
+
+def _sort_request(entry: Entry) -> object:
+    return (entry.input.operation, entry.input.key) if type(entry.input) is Request else None
+
+
 SORTERS: Sequence[Callable[[Entry], object]] = (
-    lambda entry: entry.is_idle,
-    lambda entry: entry.is_idle and (entry.input[2], entry.is_prompt),
+    attrgetter("is_idle"),
+    _sort_idle_message,
     lambda entry: (type(entry.input), entry.is_prompt),
-    lambda entry: type(entry.input) is tuple and entry.input[1],
-    lambda entry: type(entry.input) is tuple and (entry.input[2], entry.is_prompt),
-    lambda entry: type(entry.input) is Request and (entry.input.operation, entry.input.key),
-    lambda entry: type(entry.input) is tuple and entry.input[:2],
+    partial(_sort_message, start=1, stop=2),
+    partial(_sort_message, start=2, stop=3),
+    _sort_request,
+    partial(_sort_message, start=0, stop=2),
 )

@@ -4,14 +4,13 @@ import pytest
 from brownout.search.quick import endings
 from brownout.search.quick.clients import Request
 from brownout.search.quick.search import QuickSearch
-from quick_searches import list_failed_checks, search_quickly, write_desk, write_own
+from quick_searches import EVENTS, NOT_STORED, list_failed_checks, search_quickly, write_desk, write_own
 from sim_runner import SIM_RIG
 from thoroughness import quick_or_long
 
 pytestmark = pytest.mark.rest
 
 STEP_COUNT = 60_000
-NOT_STORED = ('self.node.persist(_KEY + len(self.done), codec.pack("uuuvuv", rows[0]))', "pass")
 COPIES_COUNT = ("if not rows:", "if not rows or operation == 200:")
 ASKS_ONCE = ("self.node.send(1, ASK, self.waiting[client])\n\n    def observe", "pass\n\n    def observe")
 DEAF_AFTER_BOOT = (
@@ -39,7 +38,6 @@ def check(run):
     results = [one.result for one in run.acknowledged(['desk_next'])]
     assert len(set(results)) == len(results)
 """
-EVENTS = "from brownout import grows\ndef check(run):\n    return grows(run, 'desk_served', 'count')\n"
 # Each case has the model, its operations, the user's check, the bug, and the check that has to find it.
 CASES = {
     "always": ("", ("next",), ALWAYS, NOT_STORED, "invariants"),

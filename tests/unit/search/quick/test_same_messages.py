@@ -17,6 +17,7 @@ WRITERS = {
     "raft": lambda folder: write_published(folder, "raft", has_invariants=True),
     "cannot be copied": lambda folder: write_own(folder, "every_part", GENERATOR),
     "beside membership": lambda folder: write_own(folder, "every_part", beside=["membership"]),
+    "beside vote": lambda folder: write_own(folder, "every_part", beside=["gossip", "vote"]),
     "ring": lambda folder: write_own(folder, "every_part", campaign='[network]\ntopology = "ring"'),
     "mutex": lambda folder: write_desk(folder, "mutex", ("acquire", "release")),
     "doors": lambda folder: write_example(folder, "doors"),

@@ -1,0 +1,137 @@
+"""Notes the moments at which a board of a lean cluster does something rare, and takes the cluster back to one."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from random import Random
+from typing import Any
+
+from .archive import Archive
+from .cluster import LASTING, Input, LeanCluster, Letter, Setting
+from .links import Links
+from .relations import Memory, Relations
+
+MAX_HISTORY = 2000  # no moment is kept that comes after more inputs
+
+
+@dataclass(slots=True)
+class Moment:
+    """The state after the first `length` inputs of a trail. Most are never picked, so the boards are saved only then.
+
+    saved: the cluster at this moment or an earlier one. focus: the board that has just done something rare.
+    forgotten: what a restart of that board would lose; None until the moment is picked.
+    """
+
+    setting: Setting
+    saved: tuple[Any, ...] | None
+    trail: list[Input]
+    length: int
+    focus: int
+    under_way: tuple[Letter, ...]
+    links: tuple[Any, ...]
+    memory: Memory
+    forgotten: tuple[str, ...] | None = None
+
+
+class Moments:
+    """Four archives, each with its own idea of what makes a step rare.
+
+    Those are its branches alone, its whole path, the board's relations to the others, and what restarts have lost.
+    """
+
+    def __init__(self, cluster: LeanCluster, links: Links, relations: Relations, random: Random) -> None:
+        self._cluster, self._links, self._relations, self._random = cluster, links, relations, random
+        self._archives = [Archive(random, self._make_moment) for _ in range(4)]
+        self._by_branches, self._by_path, self._by_relations, self._by_damage = self._archives
+        self._minority_bit, self._late_bit = cluster.bits["is in a minority"], cluster.bits["the message is late"]
+        self.rollout_count = 0
+
+    @property
+    def has_seen_damage(self) -> bool:
+        return bool(self._by_damage)
+
+    def pick(self) -> Moment | None:
+        archives = [archive for archive in self._archives if archive]
+        return self._random.choice(archives).pick() if archives else None
+
+    def begin_afresh(self, setting: Setting) -> None:
+        self._cluster.begin(setting)
+        self._links.held = ()
+        self._links.connect([self._cluster.boards])
+        self._begin_rollout(None, None)
+
+    def begin_at(self, moment: Moment) -> None:
+        cluster, links = self._cluster, self._links
+        if moment.saved is None:
+            cluster.begin(moment.setting)
+        else:
+            cluster.restore(moment.saved)
+        inputs = moment.trail[len(cluster.trail) : moment.length]
+        if moment.forgotten is None:
+            self._reach_for_first_time(moment, inputs)
+        else:
+            cluster.replay(inputs)
+        cluster.queue.clear()
+        cluster.queue.extend(moment.under_way)
+        links.hearers, links.minority, links.held = moment.links
+        self._begin_rollout(moment.saved, moment.memory)
+
+    def _reach_for_first_time(self, moment: Moment, inputs: list[Input]) -> None:
+        cluster = self._cluster
+        cluster.replay(inputs[:-1])
+        before = {name: repr(value) for name, value in self._relations.read_state(cluster.nodes[moment.focus]).items()}
+        cluster.queue.clear()
+        cluster.replay(inputs[-1:])
+        # The moment was noted after one board's step, and that input may have made other boards take one too.
+        moment.under_way = tuple(dict.fromkeys((*moment.under_way, *cluster.queue)))
+        moment.forgotten = self._relations.list_forgotten(moment.focus, before)
+        with suppress(Exception):  # boards that cannot be copied get here by a replay each time
+            moment.saved = cluster.save()
+
+    def _begin_rollout(self, saved: tuple[Any, ...] | None, memory: Memory | None) -> None:
+        self.rollout_count += 1
+        self._saved, self._size_bit = saved, self._cluster.bits["boards", len(self._cluster.boards)]
+        self._paths_by_board: list[set[int]] = [set() for _ in self._cluster.nodes]
+        self._relations.reset(memory)
+
+    def _make_moment(self, board: int) -> Moment:
+        cluster, links = self._cluster, self._links
+        link_state, memory = (links.hearers, links.minority, links.held), self._relations.save()
+        length, under_way = len(cluster.trail), tuple(cluster.queue)
+        return Moment(cluster.setting, self._saved, cluster.trail, length, board, under_way, link_state, memory)
+
+    def note_step(self, board: int, path: int, effects: int) -> int:
+        """Returns in how many rollouts such a step has occurred."""
+        cluster, rollout = self._cluster, self.rollout_count
+        length, last_input, hit_count = len(cluster.trail), cluster.trail[-1], rollout
+        if length >= MAX_HISTORY:
+            return hit_count
+        context = effects | self._size_bit | (board in self._links.minority and self._minority_bit)
+        is_late = type(last_input) is tuple and last_input[4] != cluster.now_ms
+        bits = path | context | (is_late and self._late_bit)
+
+        # Most steps only repeat what a board has just done, such as heartbeats.
+        is_new = bits not in self._paths_by_board[board]
+        if is_new:
+            self._paths_by_board[board].add(bits)
+            self._by_path.note_step(board, bits, rollout, length)
+            if branches := path & cluster.branch_bits | effects:
+                hit_count = self._by_branches.note_step(board, branches, rollout, length)
+        if effects & LASTING or (effects and is_new):
+            bits = context | self._relations.describe(board)
+            hit_count = min(hit_count, self._by_relations.note_step(board, bits, rollout, length))
+            self._note_damage(board, context)
+        return hit_count
+
+    def restart(self, board: int) -> None:
+        """Restarts a board, and notes what that has lost."""
+        before = self._relations.read_state(self._cluster.nodes[board])
+        self._cluster.restart(board)
+        self._relations.note_restart(board, before)
+        if len(self._cluster.trail) < MAX_HISTORY:
+            self._note_damage(board, self._size_bit)
+
+    def _note_damage(self, board: int, context: int) -> None:
+        if bits := self._relations.describe_damage(board):
+            self._by_damage.note_step(board, bits | context, self.rollout_count, len(self._cluster.trail))
