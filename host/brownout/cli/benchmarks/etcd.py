@@ -10,6 +10,7 @@ import math
 import shutil
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -123,7 +124,14 @@ def _compare_figure(
     if allows_errors:
         target = round(theirs["median"] + ours.get("error_ms", 0.0) + theirs.get("error_ms", 0.0), 1)
         fields |= {"measure": "value", "note": f"{_say_who_is_ahead(ours, theirs, quicker)}: {note}"}
-    return Measurement.from_values(name, ours["median"], "ms", target, (quicker, theirs["median"]), **fields)
+    row = Measurement.from_values(name, ours["median"], "ms", target, (quicker, theirs["median"]), **fields)
+    winner, loser = (ours, theirs) if row.meets_target else (theirs, ours)
+    return replace(row, is_undecided=_may_be_overtaken(winner, loser))
+
+
+def _may_be_overtaken(leading: Median, trailing: Median) -> bool:
+    """Whether a lead may be false, because the shorter time is only a lower bound or the longer one an upper bound."""
+    return bool(leading["more_than"] or trailing.get("at_most"))
 
 
 def _say_who_is_ahead(ours: Median, theirs: Median, their_name: str) -> str:
@@ -131,7 +139,9 @@ def _say_who_is_ahead(ours: Median, theirs: Median, their_name: str) -> str:
         return "not known who is ahead"
     distance_ms, error_ms = abs(ours["median"] - theirs["median"]), ours["error_ms"] + theirs["error_ms"]
     if distance_ms > error_ms:
-        return f"{OURS if ours['median'] < theirs['median'] else their_name} is ahead"
+        leading, trailing = sorted((ours, theirs), key=lambda median: median["median"])
+        name = OURS if leading is ours else their_name
+        return "not known who is ahead" if _may_be_overtaken(leading, trailing) else f"{name} is ahead"
     return f"within {max(EQUAL_WITHIN_MS, math.ceil(distance_ms + error_ms))} ms of each other"
 
 

@@ -47,6 +47,7 @@ class Measurement:
     exact: bool = False  # the figure must equal the target
     strict: bool = False  # the figure must be strictly below the target
     at_least: bool = False  # the figure must reach or exceed the target
+    is_undecided: bool = False  # a figure is only a bound, and its true value may lie on either side of the target
     note: str = ""
 
     @classmethod
@@ -88,7 +89,7 @@ class Measurement:
     @property
     def meets_target(self) -> bool:
         measured = self.ratio if self.measure == "ratio" else self.value
-        if measured is None:
+        if measured is None or self.is_undecided:
             return False
         if self.target is None:
             return True
@@ -158,6 +159,8 @@ def print_table(measurements: Sequence[Measurement], machine: str, console: Cons
         status = Text("reached", "green") if measurement.meets_target else Text("missed", "red")
         if measurement.target is None:
             status = Text()
+        elif measurement.is_undecided:
+            status = Text("no winner")
         table.add_row(*map(Text, cells), status, f"{measurement.samples:,}")
     console.print(table)
     for measurement in measurements:

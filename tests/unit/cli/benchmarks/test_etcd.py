@@ -4,10 +4,12 @@ import pytest
 from brownout import load_rig, plan
 from brownout.checkers.analysis.stats.distribution import Figure
 from brownout.cli.benchmarks import etcd
+from brownout.cli.benchmarks.measurements import print_table
 from brownout.cli.benchmarks.workbench import Workbench
 from brownout.contracts import quiet
 from brownout.measuring.comparing.groups import Trial
 from brownout.subjects.servers.scaffold import create_starter_server
+from rich.console import Console
 
 
 def test_missing_etcd_is_named_and_nothing_runs(monkeypatch):
@@ -61,3 +63,25 @@ def test_row_of_downtime_says_who_is_ahead(our_ms, their_ms, words):
     times_ms = {"ours": our_ms, "default etcd": their_ms, "quick etcd": their_ms + 1}
     rows = etcd.compare_sides({side: make_trials([ms], 10.0) for side, ms in times_ms.items()})
     assert next(row for row in rows if row.name == "downtime during a cut of the leader").note.startswith(words)
+
+
+@pytest.mark.parametrize(
+    ("ours", "theirs", "result"),
+    [
+        (Figure(35.0), Figure(276.0), "reached"),
+        (Figure(35.0), Figure(276.0, is_upper_bound=True), "no winner"),
+        (Figure(35.0, is_lower_bound=True), Figure(276.0), "no winner"),
+        (Figure(35.0, is_upper_bound=True), Figure(276.0), "reached"),
+        (Figure(300.0), Figure(276.0, is_upper_bound=True), "missed"),
+        (Figure(300.0, is_upper_bound=True), Figure(276.0), "no winner"),
+    ],
+)
+def test_bound_shows_no_winner_unless_every_value_within_it_would(ours, theirs, result):
+    metric = "", etcd.name_kind_metric(etcd.LOG_CATCH_UP, "cut")
+    figures = {"ours": ours, "default etcd": theirs, "quick etcd": theirs}
+    rows = etcd.compare_sides({side: [Trial(1, ["valid"], {metric: figure})] for side, figure in figures.items()})
+    row = next(row for row in rows if row.name == "catch-up after a cut of the leader")
+    console = Console(width=200, record=True)
+    print_table([row], "", console)
+    assert result in console.export_text()
+    assert row.to_json()["reached"] == (result == "reached")
