@@ -29,6 +29,7 @@ from . import imports, syntax
 from .dead_code import remove_dead_code
 from .flash_program import WRITE_FILES_CODE
 from .imports import PACKAGE
+from .inlining import inline_functions
 from .ownership import CONFIG_FILE, append_hash_line, encode_board_config
 from .short_names import shorten_names
 from .strip_schema import strip_schemas
@@ -63,7 +64,7 @@ class Firmware:
     custom_files: tuple[FirmwareFile, ...] = ()  # the user's own protocols, built for use with frozen firmware
     # Builds the same firmware with nothing stripped or renamed, for boards that run it from ROMFS.
     build_unstripped: Callable[[], Firmware] | None = field(default=None, compare=False, repr=False)
-    # Builds it without the line numbers of tracebacks, for boards that are short of memory.
+    # Builds it without the line numbers of tracebacks, and with fewer functions, for boards that are short of memory.
     build_without_line_numbers: Callable[[], Firmware] | None = field(default=None, compare=False, repr=False)
 
     @property
@@ -131,7 +132,11 @@ def build_firmware(
         {name: text for name, text in sources.items() if name in custom_sources}
     )
     if not unstripped:
-        sources = _strip_modules_cached(tuple(sorted(sources.items())), (*entry_sources, WRITE_FILES_CODE.encode()))
+        # Inlining would lose the line numbers, and the comments that ask for machine code.
+        inlined_paths = () if line_numbers or model.architecture else sorted(sources.keys() - custom_sources.keys())
+        sources = _strip_modules_cached(
+            tuple(sorted(sources.items())), (*entry_sources, WRITE_FILES_CODE.encode()), tuple(inlined_paths)
+        )
     jobs = [
         (name.removesuffix(".py") + ".mpy", path, sources[name], line_numbers or name in custom_sources)
         for name, path, _ in modules
@@ -181,13 +186,14 @@ def _relocate_custom_protocols(custom_sources: Mapping[str, bytes]) -> list[tupl
 
 @lru_cache(maxsize=32)
 def _strip_modules_cached(
-    modules: tuple[tuple[str, bytes], ...], entry_sources: tuple[bytes, ...]
+    modules: tuple[tuple[str, bytes], ...], entry_sources: tuple[bytes, ...], inlined_paths: tuple[str, ...]
 ) -> Mapping[str, bytes]:
     """Strips modules and shortens names; returns path -> text. This takes two seconds, so it is cached on disk."""
     key_parts = [
         _read_stripper_source(),
         *(part for name, text in modules for part in (name.encode(), text)),
         *entry_sources,
+        " ".join(inlined_paths).encode(),
     ]
     cache_path = (
         _cache_folder()
@@ -196,17 +202,18 @@ def _strip_modules_cached(
     try:
         return dict(cbor2.loads(cache_path.read_bytes()))
     except (OSError, TypeError, ValueError, cbor2.CBORDecodeError):
-        stripped = _strip_modules(modules, entry_sources)
+        stripped = _strip_modules(modules, entry_sources, inlined_paths)
     disk_cache.store_in_cache(cache_path, cbor2.dumps(stripped))
     return stripped
 
 
 @disable_gc()  # syntax trees consist of many objects, none of which is garbage until the end
-def _strip_modules(modules: Iterable[tuple[str, bytes]], entry_sources: Sequence[bytes]) -> dict[str, bytes]:
+def _strip_modules(
+    modules: Iterable[tuple[str, bytes]], entry_sources: Sequence[bytes], inlined_paths: Sequence[str]
+) -> dict[str, bytes]:
     try:
-        return shorten_names(
-            remove_dead_code(strip_schemas(dict(modules), entry_sources), entry_sources), entry_sources
-        )
+        stripped = remove_dead_code(strip_schemas(dict(modules), entry_sources), entry_sources)
+        return shorten_names(inline_functions(stripped, inlined_paths, entry_sources), entry_sources)
     except SyntaxError:
         return dict(modules)  # the compiler will report the error, with file and line
     finally:
@@ -216,7 +223,7 @@ def _strip_modules(modules: Iterable[tuple[str, bytes]], entry_sources: Sequence
 @cache
 def _read_stripper_source() -> bytes:
     """Returns the source of the code that strips modules, so that a change to that code invalidates the cache."""
-    module_names = ("short_names", "strip_schema", "syntax", "dead_code", "interned_names")
+    module_names = ("short_names", "strip_schema", "syntax", "dead_code", "inlining", "interned_names")
     return b"".join(Path(__file__).with_name(f"{name}.py").read_bytes() for name in module_names)
 
 

@@ -27,10 +27,10 @@ def remove_dead_code(modules: Mapping[str, bytes], entry_sources: Iterable[bytes
     entry_trees = [parse_module(text) for text in entry_sources]
     use_counts = Counter(RESERVED_NAMES.split())
     for tree in (*trees.values(), *entry_trees):
-        use_counts.update(_used_names(tree))
+        use_counts.update(used_names(tree))
     name_fragments = {fragment for tree in trees.values() for fragment in dynamic_name_fragments(tree)}
     remaining_definitions = [
-        (path, node, Counter(_used_names(node))) for path, tree in trees.items() for node in _iter_definitions(tree)
+        (path, node, Counter(used_names(node))) for path, tree in trees.items() for node in _iter_definitions(tree)
     ]
     removed_by_path: dict[str, list[Definition]] = {path: [] for path in modules}
     while True:
@@ -88,7 +88,7 @@ def _iter_definitions(tree: ast.Module) -> Iterator[Definition]:
             )
 
 
-def _used_names(tree: ast.AST) -> list[str]:
+def used_names(tree: ast.AST) -> list[str]:
     """Returns every name that the code uses, once per use. Words in docstrings do not count."""
     names: list[str] = []
     docstrings = {node.value for node in all_nodes(tree) if isinstance(node, ast.Expr)}
