@@ -148,9 +148,13 @@ def _mqtt_publish_packet(config: Mapping[str, Any], source: int, message: bytes)
     return build_publish(topic.encode(), message)
 
 
-def compile_firmware(protocols: Sequence[str], is_complete: bool = False) -> list[FirmwareFile]:
-    """Returns the compiled files for a board with Wi-Fi. is_complete: with nothing left out, as in an image."""
-    built = build_firmware(load_board_model(MODEL_NAME), protocols=protocols, unstripped=is_complete)
+def compile_firmware(protocols: Sequence[str], is_complete: bool = False, is_tight: bool = False) -> list[FirmwareFile]:
+    """Returns the compiled files for a board with Wi-Fi.
+
+    is_complete: with nothing left out, as in an image. is_tight: as a plain ESP32 gets them, without line numbers.
+    """
+    model = load_board_model(MODEL_NAME)
+    built = build_firmware(model, protocols=protocols, unstripped=is_complete, line_numbers=not is_tight)
     return [file for file in built.files if file.path.endswith(".mpy")]
 
 
@@ -319,7 +323,8 @@ def measure_retained_heap(duration_s: float = REPLAY_MS / 1000) -> int:
         campaign.write_text(
             re.sub("(?m)^duration_s = .*", f"duration_s = {max(15.0, duration_s)}", text), encoding="utf-8"
         )
-        write_board_folder(folder, str(campaign), flight=0)
+        config = write_board_folder(folder, str(campaign), flight=0)
+        write_firmware(folder, compile_firmware(config["protocols"], is_tight=True))
         return int(run_board_on_wasm_port(folder, round(1000 * duration_s))["most"])
 
 

@@ -19,6 +19,9 @@ FORMER_KEY = re.compile(
 # Clients sent requests through every heal of the stored demo, so its catch-ups are no samples of a metric.
 METRIC_UNDER_LOAD = re.compile(r"virtual report: \.analysis\.metrics\.(log|store)_catch_up_ms\b")
 
+# A row has only the votes that were cast, and the run's last heights are decided without prevotes.
+UNCAST_VOTE = re.compile(r"\w+ live: \.votes\[\]\.rows\[\]\.votes\.prevote\b")
+
 
 def mask_drawn_kinds(paths):
     """`acted` counts the kinds of fault that the seeds drew, and each release's search draws in its own way."""
@@ -53,7 +56,7 @@ def test_documents_keep_released_keys(group, tmp_path):
         for document, paths in RELEASED_KEYS[group].items()
         for path in sorted(list_promised_keys(paths) - mask_drawn_kinds(keys.get(document, ())))
     ]
-    missing = [key for key in missing if not METRIC_UNDER_LOAD.match(key)]
+    missing = [key for key in missing if not (METRIC_UNDER_LOAD.match(key) or UNCAST_VOTE.match(key))]
     assert not missing, "\n".join(missing)
 
 

@@ -44,7 +44,7 @@ LATE = """
 [campaign]
 name = "late"
 boards = 3
-duration_s = 4
+duration_s = 90  # too long to be shrunk, so its causes are the last changes
 
 [timing]
 notice_absence = 0

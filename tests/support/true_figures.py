@@ -489,6 +489,7 @@ class Truth:
             {(board, boot, vote_of(fields)): at for at, board, boot, fields in self.steps(kind)}
             for kind in ("prevoted", "precommitted")
         )
+        prevotes = {key: at for key, at in precommits.items() if key[2][1] == 0} | prevotes  # one vote may be both
         own, everywhere, delays, first_votes = [], [], ([], [], []), {}
         for at, board, boot, fields in self.steps("decided"):
             vote, key = vote_of(fields), (board, boot, vote_of(fields))

@@ -61,7 +61,10 @@ class VoteMonitor:
                 self._check_vote_obeys_lock(sent, description)
                 self.prevoters[height, round_, value_id].add(sent.source)
             if value_id is not None and sent.kind == schema.PRECOMMIT:
-                if not self._is_quorum(height, self.prevoters[height, round_, value_id]):
+                if round_ == 0:
+                    if hashlib.sha256(self.proposals.get((height, 0), b"")).digest()[:8] != value_id:
+                        raise ViolationError(f"{description} is not for the proposal")
+                elif not self._is_quorum(height, self.prevoters[height, round_, value_id]):
                     raise ViolationError(f"{description} without a quorum of prevotes")
                 self.locks[sent.source, height][round_] = value_id
 
@@ -180,7 +183,8 @@ class SequentialClients:
             answer = (reply.time_ms, reply.status, reply.value, reply.height)
             key = (reply.client, reply.request)
             if key in self.answered:
-                if self.answered[key][1:] != answer[1:]:
+                # Each board that is asked may answer a read by itself.
+                if self.answered[key][1:] != answer[1:] and self.invoked[key][1][0] != schema.GET:
                     raise ViolationError(f"two answers to {key}: {self.answered[key]} and {answer}")
             elif key in self.pending and reply.status not in (schema.BUSY, schema.REFUSED):
                 self.answered[key] = answer
@@ -265,10 +269,27 @@ def expected_replies(
     return results
 
 
+def expect_unlogged_read(results: dict, clients: SequentialClients, key: str, height: int) -> tuple:
+    """What a read without an entry must have been answered, as in `expected_replies`. It follows all of that height."""
+    value, place = None, 0
+    for request, (status, _result, applied_height, position) in results.items():
+        operation, written_key, written_value, _expected = clients.invoked[request][1]
+        if applied_height <= height:
+            place = position
+            if operation != schema.GET and status == schema.OK and written_key == key:
+                value = written_value
+    return schema.OK, value, height, place + 0.5
+
+
 def check_safety(cluster: Cluster, clients: SequentialClients) -> None:
     """Agreement, validity, requests applied once, durable and linearizable answers, equal states at equal heights."""
     clients.collect_replies()
-    results = expected_replies(decided_log(cluster), clients)
+    logged = expected_replies(decided_log(cluster), clients)
+    results = dict(logged)
+    for key, (_time_ms, status, _value, height) in clients.answered.items():
+        operation, read_key, *_ = clients.invoked[key][1]
+        if operation == schema.GET and status == schema.OK and (key not in logged or logged[key][2] != height):
+            results[key] = expect_unlogged_read(logged, clients, read_key, height)
     for key, (_time_ms, status, value, height) in clients.answered.items():
         if status != schema.EXPIRED and results.get(key, ())[:3] != (status, value, height):
             raise ViolationError(f"{key} was answered {(status, value, height)}, the log says {results.get(key)}")

@@ -218,28 +218,35 @@ def page_of(frozen, page):
 
 
 class Pool:
-    """Commands that await a decision, oldest first in `entries`. Those submitted here may fill half of the pool."""
+    """Commands that await a decision, oldest first in `entries`.
+
+    Those submitted here may fill half of the pool, together with the waiting `reads`, which may yet join them.
+    """
 
     @boot_only
     def __init__(self, node, register):
         self._node = node
         self._register = register
         self.entries = []
+        self.reads = []  # see reads.py
 
-    def _find_entry(self, command):
+    def find(self, command):
         for entry in self.entries:
             if entry[0] == command[0] and entry[1] == command[1]:
                 return entry
         return None
 
+    def has_room(self):
+        return 2 * (len([row for row in self.entries if row[_IS_LOCAL]]) + len(self.reads)) < self._node.config.pool
+
     def submit(self, command):
         """Adds a command of this board or its client. Returns False if too many are pending, None if it already is."""
-        entry = self._find_entry(command)
+        entry = self.find(command)
         if entry is None:
             entry = list(command) + [False, self._node.board, 0, 0]
         elif entry[_IS_LOCAL]:
             return None
-        if 2 * len([row for row in self.entries if row[_IS_LOCAL]]) >= self._node.config.pool:
+        if not self.has_room():
             return False
         if entry not in self.entries:
             self.entries.append(entry)
@@ -260,7 +267,7 @@ class Pool:
         elif self._register.outcome(client, request) is not None:
             return
         config = self._node.config
-        if len(self.entries) < min(config.pool, config.pool_intake) and self._find_entry(command) is None:
+        if len(self.entries) < min(config.pool, config.pool_intake) and self.find(command) is None:
             self.entries.append(list(command) + [False, source, 0, 0])
 
     def on_tick(self):

@@ -40,6 +40,8 @@ ENTRIES = 53
 STATE_FETCH = 54
 STATE_PAGE = 55
 ASK_PROPOSAL = 56
+READ_QUESTION = 57
+READ_ANSWER = 58
 COMMAND = 64
 REPLY = 65
 TRAP = 80
@@ -68,6 +70,8 @@ MESSAGES = (
     (STATE_FETCH, "state_fetch", "height:u page:u"),
     (STATE_PAGE, "state_page", "height:u page:u pages:u data:b"),
     (ASK_PROPOSAL, "ask_proposal", "height:u round:u"),  # the sender waits in this round; whoever has it answers
+    (READ_QUESTION, "read_question", "client:u request:u"),
+    (READ_ANSWER, "read_answer", "client:u request:u next:u active:o"),
     # clients and the controller; source is the client's id, at least FIRST_CLIENT.
     (COMMAND, "command", "request:u operation:u key:k value:v expected:v"),
     (REPLY, "reply", "client:u request:u status:u value:v height:u"),
@@ -267,6 +271,9 @@ MAX_SESSIONS = 32
 # message state_fetch: Asks for a page of the voted store, when the sender is too far behind to catch up from the log.
 # message state_page: Carries one page of a copy of the voted store.
 # message ask_proposal: Asks for a round's proposal, which the sender has missed.
+# message read_question: Asks the voters how far they are, so that the sender can answer this `get` without the log.
+# message read_answer: Answers `read_question`. `next` is the sender's first undecided position, and `active` says
+#   whether the sender has begun to vote on it.
 # message command: A client asks a board to carry out an operation.
 # message reply: A board answers a client's `command`.
 # message trap: The host tells a board to fail at an exact point: after it has written to its journal (`point` 1) or
@@ -335,7 +342,7 @@ MAX_SESSIONS = 32
 # event admitted: `board`, which had lost its journal, may vote again from log position `height` on.
 # event caught_up: The board has advanced from log position `first` to `next` with data from the board `source`, or from
 #   a backup if `source` is 0.
-# event submitted: The board has accepted a client's command for the log.
+# event submitted: The board has accepted a client's command for the log. Most reads are answered without that.
 # event update_held: Your own protocol or program says that the board holds this version of `key`, with `node.holds`.
 # bound LOG_ENTRIES: The most decided log entries that a board keeps for others to catch up from.
 # bound MAX_KEYS: The default number of keys (`store_keys`) at which the voted store, or the gossip store, refuses a

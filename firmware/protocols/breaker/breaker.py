@@ -203,6 +203,9 @@ class Breaker:
         if needs_reset:
             self.node.persist(_JOURNAL_KEY, codec.pack("u", (cause,)))
         self._enter_state(OPEN, cause)
+        # Reads that still wait for a quorum would otherwise enter the log while the breaker is open.
+        while self.guarded.pool.reads:
+            self._fail_fast(*self.guarded.pool.reads.pop()[0][:4])
 
     def _enter_state(self, state, cause):
         self.state = state

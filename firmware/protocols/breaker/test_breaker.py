@@ -71,6 +71,16 @@ def test_minority_opens_fails_fast_and_recloses() -> None:
     assert cluster.wait_for_reply(cluster.submit(1, schema.GET)).value == "new", "what was refused did not happen"
 
 
+def test_opening_answers_a_read_that_waits_for_its_quorum() -> None:
+    cluster = BreakerCluster()
+    cluster.isolate(1)
+    read = cluster.submit(1, schema.GET)
+    cluster.submit(1, TRIP)
+    cluster.run(1000)
+    assert [reply.status for reply in cluster.replies_to(read)] == [schema.STALE]
+    assert not cluster.find_events("submitted")
+
+
 def test_failures_open_and_failed_probe_reopens() -> None:
     cluster = BreakerCluster(quorum_ms=60000)  # so that membership does not come first
     cluster.split([[1], [2, 3, 4, 5]])

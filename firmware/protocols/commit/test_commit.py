@@ -135,7 +135,7 @@ def test_two_phase_transfer_has_documented_cost() -> None:
 
 
 def test_non_blocking_transfer_has_documented_cost() -> None:
-    """The decision takes 4 more delays (3 where the coordinator proposes), and no write of the coordinator's own."""
+    """The decision takes 3 more delays (2 where the coordinator proposes), and no write of the coordinator's own."""
     delays = set()
     bank = BankCluster(non_blocking=True)
     for index in range(10):
@@ -150,7 +150,7 @@ def test_non_blocking_transfer_has_documented_cost() -> None:
         assert bank.wait_for_status(request) == schema.OK
         delay = bank.replies_to(request)[0].time_ms - start_ms
         proposer = bank.find_events("proposed")[proposal_count].board
-        assert delay == (5 if proposer == 1 else 6)
+        assert delay == (4 if proposer == 1 else 5)
         delays.add(delay)
         assert bank.run_until(lambda: not bank.top_protocol(1).active, 100)
         assert bank.now_ms - start_ms == delay + 2
@@ -162,9 +162,9 @@ def test_non_blocking_transfer_has_documented_cost() -> None:
         for board, (commit_appends, vote_appends) in appends_before.items():
             journal = bank.boards[board].journal
             assert journal.commit_appends - commit_appends == (2 if board in (2, 3) else 0), board
-            assert journal.vote_appends - vote_appends == 3, board
+            assert journal.vote_appends - vote_appends == 2, board
         assert not [sent for sent in bank.sent if sent.kind == schema.REPLY and sent.to >= schema.FIRST_OWN]
-    assert delays == {5, 6}
+    assert delays == {4, 5}
 
 
 @IN_BOTH_MODES

@@ -121,7 +121,7 @@ class HandOver:
 
     def _is_accepted_request(self, client, request):
         # A retry of an accepted request must not be refused, because it may still take effect.
-        if self.vote.register.outcome(client, request) is not None:
+        if self.vote.register.outcome(client, request) is not None or self.vote.reads.find(client, request):
             return True
         for entry in self.vote.pool.entries:
             if entry[0] == client and entry[1] == request:
@@ -167,6 +167,8 @@ class HandOver:
                     weight += board_weight
             height = self._promises.get(self.successor, 0)
             if not self._has_enough_promises(weight) or min(height, vote.register.next_height) < self.from_height:
+                return
+            if vote.pool.reads:
                 return
             for entry in vote.pool.entries:
                 if entry[_IS_LOCAL] and entry[0] >= schema.FIRST_CLIENT:

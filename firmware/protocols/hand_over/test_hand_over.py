@@ -91,7 +91,17 @@ def test_hand_over_waits_for_proposal_in_flight() -> None:
     assert vote_protocol(cluster, 3).register.next_height == reply.height, (
         "the successor holds the last height it proposed"
     )
-    assert reply.time_ms - start_ms == 4, "three delays to the successor's decision, one to its promise"
+    assert reply.time_ms - start_ms == 3, "two delays to the successor's decision, one to its promise"
+
+
+def test_hand_over_waits_for_a_read() -> None:
+    cluster = HandOverCluster()
+    cluster.drop = lambda sent, _target: sent.kind == schema.READ_ANSWER
+    read = cluster.send_request(2, schema.GET)
+    cluster.send_request(2, HAND_OVER, OPERATOR)
+    assert cluster.deliver_command(2, *read, schema.GET, "k", "v"), "a retry is not refused"
+    cluster.run(1000)
+    assert [(reply.client, reply.status) for reply in cluster.replies] == [(CLIENT, schema.OK), (OPERATOR, schema.OK)]
 
 
 def test_lagging_successor_catches_up_in_four_delays() -> None:

@@ -83,6 +83,8 @@ def _check_reads_of_stakes(run: Run, findings: Findings) -> None:
     """Checks the stake in force and the priority that a `get` returns. The check `answers` judges the coming stake."""
     for read in run.acknowledged(("get",)):
         if read.key.startswith("stake/") and read.height:
+            if run.manifest.has_short_vote and run.epoch_of(read.height + 1) > read.height:
+                continue  # a read that bypassed the log here has seen the next epoch, and one in the log has not
             reports = run.at_height(run.epoch_of(read.height), "staked")
             report = next((event for event in reports if read.key == f"stake/{event.fields['board']}"), None)
             if report is None:

@@ -73,12 +73,10 @@ def reported_turns(cluster: Cluster) -> dict[int, set[int]]:
 # What it costs.
 
 
-@pytest.mark.parametrize(("voter_count", "delay_count"), [(3, 2), (4, 3), (7, 3)])
+@pytest.mark.parametrize("voter_count", [4, 7])
 @pytest.mark.parametrize("operation", [BOND, PUT])
-def test_bond_costs_same_delays_as_put(voter_count: int, delay_count: int, operation: int) -> None:
-    """One more where another board than the proposer is asked. Of 3 equal stakes the proposer's and one's own are a
-    majority, so that the prevotes of others are not waited for.
-    """
+def test_bond_costs_same_delays_as_put(voter_count: int, operation: int) -> None:
+    """Two, and one more where another board than the proposer is asked."""
     for board in (1, 2):
         cluster = make_cluster(voter_count, latency_ms=(10, 10), resend_ms=5000, fetch_period_ms=5000)
         cluster.run(300)
@@ -89,16 +87,11 @@ def test_bond_costs_same_delays_as_put(voter_count: int, delay_count: int, opera
         cluster.run(60)
         (proposed,) = cluster.find_events("proposed")
         assert proposed.time_ms - start_ms == (0 if board == 1 else 10)
-        assert [event.time_ms - proposed.time_ms for event in cluster.find_events("decided")] == [
-            10 * delay_count
-        ] * voter_count
+        assert [event.time_ms - proposed.time_ms for event in cluster.find_events("decided")] == [20] * voter_count
         (reply,) = cluster.replies
-        assert reply.time_ms - start_ms == 10 * (delay_count if board == 1 else delay_count + 1)
+        assert reply.time_ms - start_ms == (20 if board == 1 else 30)
         counts = Counter(message.kind for message in cluster.sent if message.kind in VOTE_MESSAGE_KINDS)
-        prevotes = {schema.PREVOTE: voter_count - 1} if voter_count > 3 else {}  # else precommits say it
-        assert counts == {schema.REQUEST: 1, schema.PROPOSAL: 1, **prevotes, schema.PRECOMMIT: voter_count}, (
-            "each to all"
-        )
+        assert counts == {schema.REQUEST: 1, schema.PROPOSAL: 1, schema.PRECOMMIT: voter_count}, "each to all"
 
 
 class DecisionCountingJournal(WipeableJournal):
@@ -118,14 +111,15 @@ def test_journal_cost_of_moves_and_epochs() -> None:
     cluster = make_cluster(4, journal=DecisionCountingJournal)
     cluster.run(1000)
     execute_command(cluster, 1, PUT, "k", "v")
-    for operation, key, value in ((GET, "k", None), (BOND, "2", "1"), (UNBOND, "2", "1"), (GET, "k", None)):
+    mismatch = (schema.CAS, "k", None)  # it is decided, and changes no key
+    for operation, key, value in (mismatch, (BOND, "2", "1"), (UNBOND, "2", "1"), mismatch):
         appends_before = {board: state.journal.append_count for board, state in cluster.boards.items()}
         execute_command(cluster, 1, operation, key, value)
         cluster.run(5)
         assert max(state.journal.append_count - appends_before[board] for board, state in cluster.boards.items()) <= 4
     for state in cluster.boards.values():
-        _put, get, bond, epoch_end, last_get = state.journal.decision_record_counts[-5:]
-        assert (bond - get, epoch_end - get, last_get - get) == (2, 4 + 1, 0), (
+        _put, plain, bond, epoch_end, last = state.journal.decision_record_counts[-5:]
+        assert (bond - plain, epoch_end - plain, last - plain) == (2, 4 + 1, 0), (
             "the moves of an epoch's end are among its rows"
         )
 

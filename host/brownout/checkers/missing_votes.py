@@ -49,17 +49,18 @@ class Position(NamedTuple):
 
 def report_missing_votes(run: Run, quorums: QuorumTimeline, findings: Findings) -> None:
     debts: dict[tuple[str, str], Debt] = dict(run.piece.earlier_totals.get(STATE_KEY, {}))
-    voted_heights = {kind: _list_voted_heights(run, kind) for kind in VOTE_NAMES}
+    owed_kinds = ["precommitted"] if run.manifest.has_short_vote else list(VOTE_NAMES)  # in round 0
+    voted_heights = {kind: _list_voted_heights(run, kind) for kind in owed_kinds}
     suspects = {board for board, _kind in debts}
     for position in _iter_positions(run):
         for board in run.voters:
-            missing_kinds = [kind for kind in VOTE_NAMES if position.height not in voted_heights[kind][board]]
+            missing_kinds = [kind for kind in owed_kinds if position.height not in voted_heights[kind][board]]
             is_proposer = board == position.proposal.board  # its proposal counts as its prevote
             if is_proposer or not (missing_kinds or board in suspects):
                 continue
             if (boot := _find_owing_boot(run, quorums, board, position)) is None:
                 continue
-            for kind in VOTE_NAMES:
+            for kind in owed_kinds:
                 debt = _update_debt(debts.pop((board, kind), None), boot, position, kind in missing_kinds)
                 if debt and debt.balance >= MIN_MISSING_VOTES and debt.owed_ns >= run.progress_ns:
                     _report_debt(run, findings, board, kind, debt, position)

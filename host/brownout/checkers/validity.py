@@ -65,8 +65,9 @@ def _check_commands_were_requested(run: Run, requests: dict[tuple[int, int], Ope
         checked_commands.add(command_fields)
         operation = requests.get((fields["client"], fields["request"]))
         if operation is None and fields["request"] <= run.past.last_requests.get(fields["client"], -1):
-            # It was answered long ago. That is right only for a board that catches up.
-            if fields["height"] >= run.past.next_height and STATUS_NAMES.get(fields["status"]) != "expired":
+            # It was answered long ago. That is right only for a board that catches up, and for a read.
+            is_news = fields["height"] >= run.past.next_height and not _may_bypass_log(run, operation_name)
+            if is_news and STATUS_NAMES.get(fields["status"]) != "expired":
                 detail = f"{event.board} applied client {fields['client']}'s request {fields['request']}"
                 findings.wrong(f"{detail} at height {fields['height']}, long after it was answered", event)
         elif operation is None:
@@ -80,6 +81,11 @@ def _check_commands_were_requested(run: Run, requests: dict[tuple[int, int], Ope
             )
             findings.wrong(f"{detail} with content that differs from the request", operation, event, board=event.board)
     return applied_count
+
+
+def _may_bypass_log(run: Run, operation_name: str) -> bool:
+    """One board may answer a read by itself while another puts a copy of it into the log, with another result."""
+    return operation_name == "get" and run.manifest.has_short_vote
 
 
 def _check_applied_once(run: Run, findings: Findings) -> None:
@@ -111,6 +117,8 @@ def _check_client_answers(run: Run, requests: dict[tuple[int, int], Operation], 
             or operation.status is None
             or operation.outcome is Outcome.INFO
         ):
+            continue
+        if _may_bypass_log(run, operation.operation) and operation.height != fields["height"]:
             continue
         status = STATUS_NAMES.get(fields["status"])
         definite_statuses = {"ok", "mismatch"}

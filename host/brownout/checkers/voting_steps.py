@@ -4,6 +4,8 @@ The specification is Tendermint (arXiv 1807.04938, algorithm 1; docstrings cite 
 but do not lie: a quorum is more than half of the weight, and one vote from a later round is enough to move there. Some
 rules depend on what the same board did before, in any boot; the others on what all boards can have sent by then
 (vote_index.py). A prevote for nothing is allowed once the round's timeout is over. voting.py checks who may vote.
+
+Round 0 has only one value, and its proposal is enough for a precommit. In runs of earlier releases it is not.
 """
 
 from __future__ import annotations
@@ -69,16 +71,22 @@ def _check_board_steps(run: Run, board: str, boots: list[Boot], findings: Findin
             first_value_id, first_vote = votes.setdefault((kind, height, round), (value_id, event))
             if first_value_id != value_id:
                 _report_second_vote(first_vote, first_value_id, event, findings)
+            needs_prevote = value_id is None or not _is_short_round(run, round)
             if kind == "prevoted":
                 _check_lock_respected(event, locks.get(height), findings)
                 if value_id is None and is_complete and height not in locks:
                     _check_timeout_awaited(run, boot, latest_step, event, findings)
-            elif is_complete and ("prevoted", height, round) not in votes:
+            elif is_complete and needs_prevote and ("prevoted", height, round) not in votes:
                 findings.wrong(
                     f"{board} precommitted at {_format_height_and_round(event)}, and had not prevoted there", event
                 )
             if kind == "precommitted" and value_id is not None:
                 locks[height] = event
+
+
+def _is_short_round(run: Run, round: int) -> bool:
+    """Whether a board may precommit this round's proposal without any prevote."""
+    return round == 0 and run.manifest.has_short_vote
 
 
 def _report_second_vote(first_vote: BoardEvent, first_value_id: Any, event: BoardEvent, findings: Findings) -> None:
@@ -143,6 +151,7 @@ def check_quorum_rules(run: Run, findings: Findings) -> int:
             if slot[0] == step_kind:
                 rule(event, slot, value, by_ns)
     checker.check_single_proposer()
+    checker.check_single_first_value()
     checker.check_round_entries()
     return checker.recounted_decision_count
 
@@ -193,7 +202,11 @@ class QuorumRuleChecker:
     def check_proposal(self, event: BoardEvent, slot: VoteSlot, value: Any, by_ns: float) -> None:
         """Line 16: a value that is proposed again with a valid round had a majority of prevotes in that round."""
         valid_round = event.fields["valid_round"]
-        if valid_round >= 0 and (
+        if _is_short_round(self.run, valid_round):
+            if not self.vote_index.possible_voters(("precommitted", slot[1], 0), value, by_ns):
+                reason = "as the value of round 0, where no board can have precommitted it"
+                self._report_violation(event, f"proposed {value} at {_format_height_and_round(event)} {reason}")
+        elif valid_round >= 0 and (
             minority_text := self._describe_minority(("prevoted", slot[1], valid_round), value, by_ns)
         ):
             reason = f"for a majority of round {valid_round}, where only {minority_text} can have prevoted it"
@@ -210,15 +223,21 @@ class QuorumRuleChecker:
             proposals is None or board in proposals
             for board in self.vote_index.possible_voters(proposal_slot, value, by_ns)
         ):
-            detail = f"prevoted {value} at {_format_height_and_round(event)}, which no board had proposed there"
+            detail = f"{event.kind} {value} at {_format_height_and_round(event)}, which no board had proposed there"
             self._report_violation(event, detail, self._find_steps(proposal_slot, by_ns).values())
 
     def check_precommit(self, event: BoardEvent, slot: VoteSlot, value: Any, by_ns: float) -> None:
         """Line 36: a precommit for a value needs a majority of prevotes for it.
 
         Lines 44 and 61: a precommit for nothing needs a majority of any prevotes, or so many for nothing that no value
-        can get a majority.
+        can get a majority. In round 0, a precommit for the proposal needs no prevotes, and ends the wait for them.
         """
+        if _is_short_round(self.run, slot[2]):
+            if value is not None:
+                self.check_prevote(event, slot, value, by_ns)
+                return
+            if self._may_have_value_vote(slot, by_ns):
+                return
         prevote_slot = ("prevoted", *slot[1:])
         minority_text = (
             self._describe_unsettled_vote(prevote_slot, by_ns)
@@ -253,6 +272,16 @@ class QuorumRuleChecker:
                     f"{round_label} was the turn of {' and '.join(sorted(proposers))}", *proposers.values()
                 )
 
+    def check_single_first_value(self) -> None:
+        """No majority of prevotes rules out a second value in round 0, so its proposer must never send one."""
+        first_values: dict[int, tuple[Any, BoardEvent]] = {}
+        for ((kind, height, round), value), (_, event) in self.vote_index.first_steps.items():
+            if _is_short_round(self.run, round) and value is not None and kind in ("proposed", *VOTE_KINDS):
+                first_value, first_event = first_values.setdefault(height, (value, event))
+                if value != first_value:
+                    detail = f"{kind} {value} at {_format_height_and_round(event)}, which also had {first_value}"
+                    self._report_violation(event, detail, [first_event])
+
     def check_round_entries(self) -> None:
         """Lines 55 and 65: the first board to enter a round comes from the one before, whose precommits are over."""
         round_entries: dict[int, dict[int, tuple[float, BoardEvent]]] = defaultdict(dict)
@@ -276,6 +305,12 @@ class QuorumRuleChecker:
                     detail = f"{action} {_format_height_and_round(event)}, {reason}"
                     self._report_minority(event, detail, slot, ANY_VALUE, by_ns)
                     break
+
+    def _may_have_value_vote(self, slot: VoteSlot, by_ns: float) -> bool:
+        """Whether any board can have voted for a value by then."""
+        votes = self.vote_index.votes.get(slot, {})
+        boards = self.vote_index.possible_voters(slot, ANY_VALUE, by_ns)
+        return any(board not in votes or votes[board][0] is not None for board in boards)
 
     def _describe_minority(self, slot: VoteSlot, value: Any, by_ns: float) -> str:
         """The boards that can have cast this vote by then, as text; empty for a majority, or if weights are unknown."""

@@ -172,12 +172,13 @@ class StateClient:
         self.send_state(board, SavedState(state.height, pages), timeout_s, state.checksum)
 
     def probe_quorum(self, board: str, timeout_s: float) -> int | None:
-        """Reads through the log, which needs a majority. Returns the read's height, or None on a timeout."""
+        """Has the log decide a `cas` that changes nothing. Returns its height, or None on a timeout."""
         deadline_ns = self._clock.now_ns() + int(timeout_s * 1e9)
         request = int(time.time() * 1000)  # must exceed earlier processes' requests, which the state remembers
-        fields = (request, schema.GET, "recovery", None, None)
+        fields = (request, schema.CAS, "recovery", None, None)
+        answers = ((request, schema.OK), (request, schema.MISMATCH))
         reply = self._send_and_await_reply(
-            board, schema.COMMAND, fields, schema.REPLY, deadline_ns, lambda one: one[1:3] == (request, schema.OK)
+            board, schema.COMMAND, fields, schema.REPLY, deadline_ns, lambda one: one[1:3] in answers
         )
         return None if reply is None else int(reply[4])
 

@@ -165,11 +165,13 @@ class RunSession(BaseSession):
     def initial_manifest(self) -> dict[str, Any]:
         digest_protocols = ClientsPart.of(self.plan.subject).list_digest_protocols(self.plan.protocols)
         converging = list(filter_protocols(lambda row: row.same, digest_protocols))
+        has_log = bool(filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols))
         return {
             **super().initial_manifest(),
             **({DIGEST_CHANGES_KEY: list(digest_protocols)} if digest_protocols else {}),
             **({CONVERGING_KEY: converging} if converging else {}),
             **({"runs_as_written": True} if self.plan.workload.get("operations") else {}),
+            **({"has_short_vote": True} if has_log else {}),
         }
 
     def on_boards_up(self) -> None:

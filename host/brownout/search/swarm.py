@@ -448,11 +448,13 @@ class _RunGenerator:
             name: weight * random.choice((0.25, 1.0, 1.0, 4.0)) for name, weight in max_workload.mix.items()
         }
         rumour_factors = (0.0 if mix else 0.25, 0.5, 1.0, 1.0)  # a run without any load would test nothing
+        clients = random.randint(min(1, max_workload.clients), max_workload.clients)
+        load_share = min(1.0, random.uniform(0.3, 1.0) / self._find_logged_share(mix))
         return replace(
             max_workload,
             operations=_fit_script(max_workload.operations, self.faulty_s),
-            clients=random.randint(min(1, max_workload.clients), max_workload.clients),
-            operations_per_s=round(max_workload.operations_per_s * random.uniform(0.3, 1.0), 3),
+            clients=clients,
+            operations_per_s=round(max_workload.operations_per_s * load_share, 3),
             keys=random.randint(1, max_workload.keys),
             mix=mix,
             rumours_per_s=round(max_workload.rumours_per_s * random.choice(rumour_factors), 3),
@@ -465,6 +467,13 @@ class _RunGenerator:
             is_brief=True,
             until_served=bool(max_workload.operations),  # the drawn faults may end after the last listed operation
         )
+
+    def _find_logged_share(self, mix: Mapping[str, float]) -> float:
+        """The built-in log sees few reads, so they come on top of the drawn load. Other protocols get all of it."""
+        if not filter_protocols(lambda protocol: protocol.acts_as == "vote", self.campaign.protocols):
+            return 1.0
+        logged_weight = sum(weight for name, weight in mix.items() if name != "get")
+        return logged_weight / sum(mix.values()) if logged_weight else 1.0
 
     def _draw_noise(self) -> NetworkNoise:
         """Draws noise that ends with the faults, since bounded progress is guaranteed only while messages arrive.

@@ -86,14 +86,11 @@ def test_board_that_ignores_one_kind_of_request_for_a_while_is_named(seed):
 @pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("seed", range(4))
 def test_voter_that_stops_voting_for_a_while_is_named(seed):
-    withheld, name = (
-        ((schema.PRECOMMIT, schema.PRECOMMITTED), "precommit"),
-        ((schema.PREVOTE, schema.PREVOTED), "prevote"),
-    )[seed % 2]
+    withheld = (schema.PRECOMMIT, schema.PRECOMMITTED)
     board, from_s = find_old_board(seed), Random(seed).uniform(5, 20)
-    run = simulate_soak(seed, 85, board, partial(MuteNode, withheld, (from_s, from_s + 60)))
+    run = simulate_soak(seed, 175, board, partial(MuteNode, withheld, (from_s, from_s + 150)))
     details = [finding for check in run.found if check.name == "majority" for finding in [check.detail]]
-    assert run.verdict == "invalid" and f"{board} cast no {name} on" in details[0]
+    assert run.verdict == "invalid" and f"{board} cast no precommit on" in details[0]
 
 
 @pytest.mark.rest

@@ -8,6 +8,8 @@ import pytest
 from altered_histories import find_matching_history, first_event, with_altered_event
 from brownout.checkers import voting
 from brownout.checkers.analysis.run.run import Run
+from brownout.checkers.evidence import Findings
+from brownout.checkers.voting_steps import QuorumRuleChecker
 from brownout.history.types import Check, FaultRecord, FaultStage, History, Verdict
 
 CAMPAIGN = """
@@ -58,7 +60,7 @@ def voting_result(history: History) -> Check:
 EventChange = tuple[str, dict[str, object], int, dict[str, object]]
 VIOLATIONS: dict[str, EventChange] = {
     "was the turn of": ("round", {}, 0, {"proposer": 0}),
-    "for a majority of round 0, where only": ("proposed", {"round": 1}, 0, {"valid_round": 0}),
+    "where no board can have precommitted it": ("proposed", {"round": 1}, 0, {"valid_round": 0}),
     "which no board had proposed there": ("proposed", {"round": 1}, 0, {"value_id": "ee" * 8}),
     "when only 0 boards (weight 0 of 5) can have prevoted": ("precommitted", {"round": 1}, 100, {}),
     "precommitted nothing": ("precommitted", {"round": 0, "value_id": None}, 300, {}),
@@ -90,9 +92,40 @@ def test_illegal_step_is_detected(history: History, message: str) -> None:
     assert check.evidence
 
 
+def test_valid_round_above_0_needs_a_majority_of_prevotes(history: History) -> None:
+    proposal = first_event(history.events, "proposed", round=1)
+    findings = Findings("voting")
+    checker = QuorumRuleChecker(Run(history), findings)
+    event = replace(proposal, fields={**proposal.fields, "round": 2, "valid_round": 1})
+    checker.check_proposal(event, ("proposed", event.fields["height"], 2), "ee" * 8, event.received_ns)
+    assert "for a majority of round 1, where only" in findings.check("").detail
+
+
+def test_round_0_has_one_value(history: History) -> None:
+    """A proposer sends a second value. Each vote is for something that it has proposed."""
+    first = first_event(history.events, "proposed", round=0)
+    other = first_event(history.events, "proposed", round=0, height=first.fields["height"] + 5)
+    check = voting_result(with_altered_event(history, other, height=first.fields["height"]))
+    assert other.board == first.board and check.verdict is Verdict.INVALID
+    assert any("round 0, which also had" in finding["detail"] for finding in check.findings)
+
+
+def test_precommit_in_round_0_needs_the_proposal(history: History) -> None:
+    precommit = first_event(history.events, "precommitted", round=0)
+    check = voting_result(with_altered_event(history, precommit, value_id="ee" * 8))
+    assert any("which no board had proposed there" in finding["detail"] for finding in check.findings)
+
+
+def test_run_of_an_earlier_release_needs_prevotes_in_round_0(history: History) -> None:
+    manifest = {key: value for key, value in history.manifest.items() if key != "has_short_vote"}
+    check = voting_result(replace(history, manifest=manifest))
+    assert check.verdict is Verdict.INVALID and "round 0" in check.detail and "prevoted" in check.detail
+
+
 def test_clock_skew_permits_any_step_order(history: History) -> None:
     """Boards' clocks were wrong in this run; the host received both events in the order that it should have."""
-    early = with_altered_event(history, first_event(history.events, "precommitted", round=1), 100)
+    height = first_event(history.events, "decided", round=1).fields["height"]
+    early = with_altered_event(history, first_event(history.events, "precommitted", height=height, round=1), 100)
     skewed = FaultRecord("f09", "skew", FaultStage.APPLIED, 0, 0, ("b1",), "injected")
     assert voting_result(early).verdict is Verdict.INVALID
     assert voting_result(replace(early, faults=[*early.faults, skewed])).verdict is Verdict.VALID

@@ -11,7 +11,7 @@ from brownout_node.core import schema
 from gossip_cluster import GossipCluster
 from sim_runner import SIM_RIG, parse_campaign_text
 from thoroughness import quick_or_long
-from vote_cluster import PUT, execute_command, make_vote_cluster, round_proposer, vote_protocol
+from vote_cluster import PUT, execute_command, make_vote_cluster, round_proposer, vote_protocol, wait_for_same_state
 
 TICK_MS, PROPOSE_TIMEOUT_MS = 50, 400
 CALM_WRITE_COUNT = 12  # enough for the boards to have timed each other
@@ -73,6 +73,28 @@ def test_returned_voter_gets_its_turns_again():
     assert count_further_rounds(cluster) == round_count
 
 
+@pytest.mark.repeats(keep=3)
+@pytest.mark.parametrize("seed", range(20))
+def test_delay_raises_the_patience_unless_a_voter_has_just_returned(seed):
+    draw = random.Random(seed)
+    cluster = make_vote_cluster(5, seed=seed)
+    time_writes(cluster, cluster.voters, CALM_WRITE_COUNT)
+    node, attendance = cluster.node(1), vote_protocol(cluster, 1).attendance
+
+    def hear_after(board, pause_ms, delay_ms):
+        node.now_ms += pause_ms
+        attendance.debts.clear()
+        attendance.expect(node.config.voters, 100)
+        node.now_ms += delay_ms
+        attendance.settle(board, 100, True)
+        return attendance.find_patience_ms()
+
+    calm_ms, delay_ms = attendance.find_patience_ms(), draw.randint(50, 200)
+    assert hear_after(5, 0, draw.randint(PROPOSE_TIMEOUT_MS, 5000)) <= calm_ms < delay_ms
+    assert hear_after(2, draw.randrange(PROPOSE_TIMEOUT_MS), delay_ms) <= calm_ms
+    assert hear_after(2, PROPOSE_TIMEOUT_MS, delay_ms) > delay_ms
+
+
 def test_divided_votes_do_not_wait_for_absent_voters():
     """Of the three voters that are left, one misses a proposal. Only the absent two could still complete a quorum."""
     cluster = make_vote_cluster(5)
@@ -89,6 +111,7 @@ def test_divided_votes_do_not_wait_for_absent_voters():
 def test_propose_timeout_stays_the_upper_bound():
     cluster = make_vote_cluster(3, latency_ms=(30, 30), propose_timeout_ms=70)
     time_writes(cluster, cluster.voters, CALM_WRITE_COUNT)
+    assert wait_for_same_state(cluster)
     proposer = round_proposer(cluster)
     cluster.power_off(proposer)
     cluster.run(100)

@@ -39,7 +39,7 @@ def test_state_transfer_sends_no_false_expired_reply() -> None:
     for request in range(1, 3 + schema.LOG_ENTRIES // schema.MAX_SESSIONS):
         for client in range(2000, 2000 + schema.MAX_SESSIONS):
             execute_command(cluster, 1, PUT, "a", "1", client=client, request=request)
-    assert [event.board for event in cluster.find_events("applied", client=LOW_CLIENT)] == [1, 2, 3, 4]
+    assert sorted(event.board for event in cluster.find_events("applied", client=LOW_CLIENT)) == [1, 2, 3, 4]
     cluster.heal()
     assert wait_for_same_state(cluster)
     assert vote_protocol(cluster, 5).register.base > 1, "it has to have caught up by a copy"

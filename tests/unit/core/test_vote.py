@@ -22,7 +22,7 @@ from vote_cluster import (
 
 
 @pytest.mark.parametrize("voter_count", [4, 5, 7])
-def test_decision_takes_three_message_delays(voter_count: int) -> None:
+def test_decision_takes_two_message_delays(voter_count: int) -> None:
     cluster = make_vote_cluster(voter_count, latency_ms=(10, 10))
     cluster.run(1001)
     proposer = round_proposer(cluster)
@@ -31,34 +31,48 @@ def test_decision_takes_three_message_delays(voter_count: int) -> None:
     (proposed,) = cluster.find_events("proposed")
     decided = cluster.find_events("decided")
     assert proposed.time_ms == 1001
-    assert [event.time_ms - proposed.time_ms for event in decided] == [30] * voter_count
+    assert [event.time_ms - proposed.time_ms for event in decided] == [20] * voter_count
     kinds = [sent.kind for sent in cluster.sent]
     assert kinds.count(schema.PROPOSAL) == 1
-    assert kinds.count(schema.PREVOTE) == voter_count - 1, "the proposal is its proposer's"
+    assert kinds.count(schema.PREVOTE) == 0
     assert kinds.count(schema.PRECOMMIT) == voter_count
 
 
 def test_three_voters_need_two_delays_and_writes() -> None:
-    """The proposer and one more are a majority, so that whoever hears of a proposal precommits it at once."""
+    """The proposer and one more are a majority, so the others decide as soon as they have heard the proposer."""
     cluster = make_vote_cluster(3, latency_ms=(10, 10))
     cluster.run(1001)
     before = {board: state.journal.append_count for board, state in cluster.boards.items()}
     execute_command(cluster, round_proposer(cluster), PUT, "a", "1")
     cluster.run(10)
     (proposed,) = cluster.find_events("proposed")
-    assert [event.time_ms - proposed.time_ms for event in cluster.find_events("decided")] == [20] * 3
+    assert [event.time_ms - proposed.time_ms for event in cluster.find_events("decided")] == [10, 10, 20]
     assert [state.journal.append_count - before[board] for board, state in cluster.boards.items()] == [2] * 3
     kinds = [sent.kind for sent in cluster.sent]
     assert [kinds.count(kind) for kind in (schema.PROPOSAL, schema.PREVOTE, schema.PRECOMMIT)] == [1, 0, 3]
 
 
-def test_decision_costs_three_writes_per_voter() -> None:
+def test_decision_costs_two_writes_per_voter() -> None:
     cluster = make_vote_cluster()
     cluster.run(1000)
     before = {board: state.journal.append_count for board, state in cluster.boards.items()}
     execute_command(cluster, round_proposer(cluster), PUT, "a", "1")
     cluster.run(10)
-    assert [state.journal.append_count - before[board] for board, state in cluster.boards.items()] == [3] * 5
+    assert [state.journal.append_count - before[board] for board, state in cluster.boards.items()] == [2] * 5
+
+
+def test_restarted_proposer_repeats_its_value_of_round_0() -> None:
+    cluster = make_vote_cluster()
+    cluster.run(1000)
+    proposer = round_proposer(cluster)
+    cluster.isolate(proposer)
+    cluster.submit(proposer, PUT, "a", "first")
+    cluster.reboot(proposer)
+    cluster.submit(proposer, PUT, "a", "second")
+    cluster.run(500)
+    values = [sent.fields[3] for sent in cluster.sent if sent.kind == schema.PROPOSAL]
+    assert len(values) > 1 and len(set(values)) == 1
+    assert vote_protocol(cluster, proposer).locked_round == 0
 
 
 def test_idle_cluster_sends_only_rare_polls() -> None:

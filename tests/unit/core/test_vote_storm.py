@@ -92,7 +92,15 @@ def test_safety_holds_with_load_and_state_transfers() -> None:
     for seed in range(quick_or_long(1, 4)):
         noise = {**NETWORK_NOISE, "latency_ms": (1, 12), "loss_percent": 5}
         cluster = run_storm(
-            seed, duration_ms=30000, allow_wipes=True, noise=noise, client_count=16, key_count=70, voters=5, learners=2
+            seed,
+            duration_ms=30000,
+            allow_wipes=True,
+            noise=noise,
+            client_count=16,
+            key_count=70,
+            voters=5,
+            learners=2,
+            log_entries=16,
         )
         state_page_count += sum(sent.kind == schema.STATE_PAGE for sent in cluster.sent)
     assert state_page_count > quick_or_long(10, 25)
@@ -196,17 +204,6 @@ def test_broken_lock_is_detected_in_disputes(name: str) -> None:
 def test_locks_hold_in_disputes(voter_count: int, seed_count: int) -> None:
     for seed in range(quick_or_long(seed_count, 500)):
         run_storm(seed, voters=voter_count, has_disputes=True)
-
-
-@pytest.mark.parametrize(("seed", "voter_count", "height"), [(126, 3, 3), (221, 3, 6), (426, 5, 5)])
-def test_unsent_prevote_counts_when_its_step_ends_in_the_next_round(seed, voter_count, height):
-    timers_only = {"catch_up_early": 0, "notice_absence": 0}  # the seeds rely on that
-    cluster = run_storm(seed, voters=voter_count, has_disputes=True, **timers_only)
-    prevotes = cluster.find_events("prevoted", height=height)
-    unsent, following = [event for event in prevotes if event.board == 2][:2]
-    assert unsent.time_ms == following.time_ms and following.fields["round"] == 1
-    supporters = {event.board for event in prevotes if event.fields == unsent.fields}
-    assert 2 * len(supporters) > voter_count
 
 
 @pytest.mark.parametrize("step", [send_before_persist, step_without_persisting])

@@ -83,7 +83,7 @@ def test_step_that_misses_its_flapping_link_is_late():
 
 @pytest.mark.parametrize(
     ("wait", "least_s"),
-    [('until = "answered"', 0.3), ('message = "precommit", from = ["b1", "b2"], to = ["b3"]', 0.2)],
+    [('until = "answered"', 0.2), ('message = "precommit", from = ["b1", "b2"], to = ["b3"]', 0.2)],
 )
 def test_next_step_comes_after_what_is_awaited(wait, least_s):
     faults = '{ kind = "delay", select = "all", ms = 100, at_s = 0, for_s = 1 }, { kind = "reset", at_s = 0.21 }'

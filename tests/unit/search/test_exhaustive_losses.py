@@ -124,21 +124,21 @@ def test_unpatched_firmware_passes_lock_bug_scopes(bounds: tuple[str, ...]) -> N
     assert (code, result["ended"], result["broken"], result["completed"]) == (0, "exhausted", None, int(bounds[1]))
 
 
-# b1 alone locks on what client 1000 asked for, then b2 alone on something else.
+# b2 alone locks on what client 1000 asked for, then b1 alone on something else. b2 never gets that value.
 LOST_MESSAGES_PREFIX = """
-b2 -> b3 proposal h1 r0; b1 -> b2 precommit h1 r0; b1 -> b3 precommit h1 r0
-b2 -> b1 precommit h1 r1; b2 -> b3 precommit h1 r1
+b2 -> b1 proposal h1 r0; b2 -> b3 proposal h1 r0; b3 -> b2 proposal h1 r1; b1 -> b2 proposal h1 r1
+b1 -> b3 prevote h1 r1; b1 -> b3 precommit h1 r1; b1 -> b2 proposal h1 r2; b1 -> b3 proposal h1 r2
 b2 -> b1 request; b2 -> b3 request; b3 -> b1 request; b3 -> b2 request; b2 -> b1 entries; b2 -> b3 entries
 """
 
 
-def test_third_round_bug_is_detected_from_prefix(tmp_path: Path) -> None:
+def test_fourth_round_bug_is_detected_from_prefix(tmp_path: Path) -> None:
     prefix_file = tmp_path / "course.txt"
     prefix_file.write_text(LOST_MESSAGES_PREFIX, encoding="utf-8")
     bounds = ("--losses", "1", "--commands", "2", "--lost", str(prefix_file))
     code, result = run_exhaustive_search(copy_firmware_with_bug(tmp_path / "firmware", "any-majority-unlocks"), *bounds)
     assert (code, result["broken"]["promise"]) == (1, "voting")
-    assert "at h1 r1 and prevotes" in result["broken"]["detail"] and "at r2" in result["broken"]["detail"]
+    assert "at h1 r1 and prevotes" in result["broken"]["detail"] and "at r3" in result["broken"]["detail"]
     code, result = run_exhaustive_search(None, *bounds)
     assert (code, result["ended"], result["broken"]) == (0, "exhausted", None)
     assert result["locked_rounds"] >= 2

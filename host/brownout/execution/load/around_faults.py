@@ -84,13 +84,14 @@ class AroundFaultClients(RequestSource):
     def _choose_probes(self) -> dict[str, Collection[str]]:
         """Each operation with which to probe -> those whose answers show the same.
 
-        The built-in log decides even a `get`. Other protocols may answer reads alone, so they get a write.
+        On the built-in log, a `get` needs a quorum and waits for any write that is held up, but wears no flash. Other
+        protocols may answer reads alone, so they get a write, as does a load without reads.
         """
         loop, probes = self._loop, dict[str, Collection[str]]()
         specs = {name: loop.operation_spec(name) for name in loop.plan.mix if not loop.operation_spec(name).after}
         writes = [name for name, spec in specs.items() if spec.is_write and name not in STORE_OPERATIONS]
         if "vote" in loop.protocols and specs.keys() & LOG_OPERATIONS:
-            probes["get"] = LOG_OPERATIONS
+            probes[next(name for name in ("get", "put", "cas") if name in specs)] = LOG_OPERATIONS
         elif writes and not loop.groups:
             probes[writes[0]] = ("put", "cas", writes[0])
         for group in loop.groups:

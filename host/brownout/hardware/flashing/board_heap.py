@@ -29,6 +29,7 @@ MIN_SYSTEM_KIB = 22
 BOOT_SYSTEM_KIB = 1
 COMFORTABLE_SPARE_KIB = 8  # a board with less than this beyond CONNECTION_KIB is tight, and gets no line numbers
 LINE_NUMBERS_FRACTION = 0.06  # their share of the heap that freezing saves
+INLINING_FRACTION = 0.055  # the share that such a board also saves by inlining, unless it has machine code
 # the share of the 54 KiB saved by freezing that modules in ROMFS still need: a Pico gains 21 KiB
 ROMFS_HEAP_FRACTION = 0.6
 HEAP_TABLES_FRACTION = 3 / 128  # the share of each heap area that MicroPython's own tables take
@@ -160,6 +161,7 @@ def require_enough_heap(
     has_recorder: bool = True,
     is_forced: bool = False,
     has_machine_code: bool = False,
+    is_tight: bool = False,
 ) -> HeapFit:
     """Returns how the firmware fits. Raises RigError, with the numbers and what to try, if the board would run out.
 
@@ -168,6 +170,7 @@ def require_enough_heap(
     has_recorder: whether the board records its inputs for a replay.
     is_forced: accept a board that would run out.
     has_machine_code: whether parts of its firmware are compiled to that, as on a Pico.
+    is_tight: its stores and queues need the room that line numbers would take.
     """
     frozen_release, target_release = releases
     is_frozen = bool(frozen_release) and frozen_release == target_release
@@ -185,7 +188,7 @@ def require_enough_heap(
     if needs.are_met():
         is_comfortable = replace(needs, has_line_numbers=True).are_met(spare_kib=COMFORTABLE_SPARE_KIB)
         # Leaving the line numbers out saves nothing where the code runs from the flash.
-        needs = replace(needs, has_line_numbers=is_frozen or heap.uses_romfs or is_comfortable)
+        needs = replace(needs, has_line_numbers=is_frozen or heap.uses_romfs or (is_comfortable and not is_tight))
         spare_bytes = needs.free_system_bytes() - needs.reserved_kib * 1024 if needs.shares_system_memory else None
         return HeapFit(needs.has_line_numbers, spare_bytes, False, needs.find_room_bytes(), has_tls_in_heap)
     if is_forced:
@@ -230,7 +233,8 @@ class _HeapNeeds:
         elif self.has_line_numbers:
             kib = self.files_kib
         else:
-            kib = self.files_kib - round(LINE_NUMBERS_FRACTION * max(0, code_kib))
+            saved_fraction = LINE_NUMBERS_FRACTION + (0 if self.has_machine_code else INLINING_FRACTION)
+            kib = self.files_kib - round(saved_fraction * max(0, code_kib))
         return self.heap.scale_to_word_size(kib + (0 if self.shares_system_memory else self.tls_kib))
 
     @property

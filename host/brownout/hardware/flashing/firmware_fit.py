@@ -49,25 +49,29 @@ def fit_firmware(
     config: the board's config.json. frozen_release: the firmware that its image has frozen in.
     """
     protocols = config.get("protocols", DEFAULT_PROTOCOLS)
-    code_fit = require_enough_heap(
-        board,
-        heap,
-        estimate_heap_kib,
-        protocols,
-        len(config["roster"]),
-        (frozen_release, firmware.release),
-        config.get("mqtt"),
-        has_recorder=bool(config.get("flight")),
-        is_forced=is_forced,
-        has_machine_code=has_machine_code,
-    )
-    worst_case_fit = choose_limits(
-        config,
-        code_fit.room_bytes,
-        word_bits=heap.word_bits,
-        is_esp32=bool(heap.system_regions) and not heap.has_psram,
-        may_lower_keys=is_new_cluster,
-    )
+    for is_tight in (False, True):
+        code_fit = require_enough_heap(
+            board,
+            heap,
+            estimate_heap_kib,
+            protocols,
+            len(config["roster"]),
+            (frozen_release, firmware.release),
+            config.get("mqtt"),
+            has_recorder=bool(config.get("flight")),
+            is_forced=is_forced,
+            has_machine_code=has_machine_code,
+            is_tight=is_tight,
+        )
+        worst_case_fit = choose_limits(
+            config,
+            code_fit.room_bytes,
+            word_bits=heap.word_bits,
+            is_esp32=bool(heap.system_regions) and not heap.has_psram,
+            may_lower_keys=is_new_cluster,
+        )
+        if worst_case_fit.spare_bytes >= 0:
+            break
     if worst_case_fit.spare_bytes < 0 and not is_forced:
         remedies = "fewer protocols, fewer boards" + (
             ", `flight = false` in the rig file" if config.get("flight") else ""
@@ -92,7 +96,7 @@ def has_room_for_connection(heap: BoardHeap, esp32_ram_bytes: int | None, has_ma
     mqtt = {"tls": tls}
     code_fit = require_enough_heap(
         "", heap, required_heap_kib, DEFAULT_PROTOCOLS, USUAL_BOARD_COUNT, ("", ""), mqtt,
-        is_forced=True, has_machine_code=has_machine_code,
+        is_forced=True, has_machine_code=has_machine_code, is_tight=True,
     )  # fmt: skip
     config = {"roster": [[number, "", 1] for number in range(USUAL_BOARD_COUNT)], "mqtt": mqtt, "flight": 1}
     worst_case = choose_limits(

@@ -22,41 +22,41 @@ MACHINE_CODE_KIB = 38  # what a Pico holds beyond its row, since parts of its fi
 # <heap>
 # Protocols -> KiB, with the firmware as files and frozen into the image.
 NEEDS = {
-    "membership gossip vote": (106, 40),
-    "membership vote breaker": (97, 38),
-    "adversary byzantine": (131, 64),
-    "membership commit": (84, 32),
-    "vote commit": (104, 43),
-    "membership gossip vote recovery": (108, 41),
-    "gossip": (84, 33),
-    "membership vote hand_over": (97, 38),
-    "lifeguard gossip vote": (110, 42),
-    "membership mirror": (90, 40),
+    "membership gossip vote": (110, 44),
+    "membership vote breaker": (101, 42),
+    "adversary byzantine": (131, 66),
+    "membership commit": (88, 38),
+    "vote commit": (108, 46),
+    "membership gossip vote recovery": (112, 44),
+    "gossip": (85, 35),
+    "membership vote hand_over": (100, 41),
+    "lifeguard gossip vote": (114, 46),
+    "membership mirror": (91, 42),
     "membership sampling": (91, 43),
-    "membership stake": (99, 40),
-    "membership work": (87, 35),
+    "membership stake": (101, 42),
+    "membership work": (88, 40),
 }
 # Protocol -> bytes of compiled files that it brings, and bytes of heap for each, as files and frozen.
 SIZES = {
-    "adversary": 3349,
-    "breaker": 2966,
-    "byzantine": 21251,
-    "commit": 9582,
-    "gossip": 12778,
-    "hand_over": 3352,
-    "lifeguard": 5696,
-    "membership": 3587,
-    "mirror": 6612,
+    "adversary": 3357,
+    "breaker": 3016,
+    "byzantine": 21329,
+    "commit": 9646,
+    "gossip": 13161,
+    "hand_over": 3375,
+    "lifeguard": 5760,
+    "membership": 3666,
+    "mirror": 6666,
     "recovery": 2413,
-    "sampling": 3954,
-    "stake": 19400,
-    "vote": 16683,
-    "work": 6217,
+    "sampling": 3984,
+    "stake": 20717,
+    "vote": 18205,
+    "work": 6261,
 }
-FACTORS = (1.38, 0.39)
+FACTORS = (1.45, 0.45)
 # The roster that was measured with, and KiB for each further board.
 ROSTER = 5
-BOARD_KIB = 0.16
+BOARD_KIB = 0.13
 # </heap>
 
 

@@ -179,9 +179,14 @@ def _count_voted_store(config: SimpleNamespace, sizes: ObjectSizes) -> int:
 
 
 def _count_pool(config: SimpleNamespace, sizes: ObjectSizes) -> int:
-    command_count = min(config.pool, config.pool_intake) + (config.pool + 1) // 2  # from other boards, and its own
+    own_count = (config.pool + 1) // 2
+    command_count = min(config.pool, config.pool_intake) + own_count  # from other boards, and its own
     command_bytes = sizes.of_list(10) + sizes.key + 2 * sizes.value
-    return int(sizes.of_list(command_count) + command_count * command_bytes)
+    # Each of its own may be a read instead, which has no values, but an answer from each voter.
+    voter_count = sum(1 for _board, _name, weight in config.roster if weight)
+    read_bytes = sizes.of_tuple(3) + sizes.of_tuple(6) + sizes.key + sizes.of_dictionary(voter_count)
+    reads_bytes = sizes.of_list(own_count) + own_count * max(0, read_bytes - command_bytes)
+    return int(sizes.of_list(command_count) + command_count * command_bytes + reads_bytes)
 
 
 def _count_proposals(config: SimpleNamespace, sizes: ObjectSizes) -> int:

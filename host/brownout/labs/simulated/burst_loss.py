@@ -13,11 +13,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from hashlib import blake2b
 
+from brownout_node.core import schema
+
 from ...on_gateway.links.rules import leading_message_integers, message_content
 from ...protocols.registry import MESSAGES
 
 ROUND_FIELDS = ("round", "view")  # what protocols call an attempt at a height
 PROPOSAL_LOSS_PERCENT = 90.0  # the share of proposals to other boards that is lost in a round with a muted board
+NOBODY = ""  # in place of a board's name
 HeaderReader = Callable[[bytes], tuple[int, int | None]]
 
 
@@ -87,6 +90,9 @@ class BurstLoss:
             if is_proposal and self._loss_percent and self._muted_round_percent
             else None
         )
+        # In round 0 of `vote` the proposer locks by itself, and among three boards a sole receiver would decide.
+        if self._sole_receiver is not None and kind == schema.PROPOSAL and subject[2] == 0:
+            self._sole_receiver = NOBODY
         self._subject = message_content(data) if height is None and self._loss_percent else subject
 
     def _muted_board_in_round(self, height_and_round: tuple[int, ...]) -> str | None:

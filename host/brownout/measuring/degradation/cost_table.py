@@ -14,6 +14,7 @@ from functools import cache
 from types import SimpleNamespace
 from typing import Any, NamedTuple
 
+from brownout_node.core import schema
 from brownout_node.storage.journal import Journal
 
 from ...checkers.analysis.run.run import Run
@@ -308,7 +309,12 @@ class _PieceGatherer:
 
 def _find_new_items(run: Run, used_items: frozenset[Item]) -> dict[Item, int]:
     """The items that this piece uses for the first time -> when. Each request to the log stands for one entry."""
-    uses = [(request.planned_ns, "entry", str(request.planned_ns)) for request in run.waits[LOG].requests]
+    requests = run.waits[LOG].requests
+    entries_ns = [request.planned_ns for request in requests]
+    if run.manifest.has_short_vote:  # a read gets an entry only if a board submits it
+        entries_ns = [request.planned_ns for request in requests if request.name != "get"]
+        entries_ns += [event.received_ns for event in run.of("submitted") if event.fields["operation"] == schema.GET]
+    uses = [(at_ns, "entry", str(at_ns)) for at_ns in entries_ns]
     for operation in run.history.operations:
         uses += [(operation.invoked_ns, "client", str(operation.client)), (operation.invoked_ns, "key", operation.key)]
     counts = Counter(kind for kind, _name in used_items)

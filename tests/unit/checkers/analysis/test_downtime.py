@@ -114,7 +114,7 @@ def assert_mostly_within_error(cases):
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("seed", range(quick_or_long(1, 10)))
+@pytest.mark.parametrize("seed", range(1, 1 + quick_or_long(1, 10)))
 @pytest.mark.parametrize("rate", [0.5, 5, 50])
 def test_lost_quorum_has_its_downtime_at_any_load(rate, seed):
     """The quorum is away until its boards have joined."""

@@ -85,7 +85,8 @@ def test_build_includes_protocols_and_their_imports() -> None:
     table_modules = {"table", "journal_register"}
     assert built_core_modules() == base_modules
     assert built_core_modules("membership") == base_modules | {"membership"}
-    assert built_core_modules("vote") == base_modules | {"vote", "register", "catchup", "attendance", *table_modules}
+    vote_modules = {"vote", "register", "reads", "catchup", "attendance"}
+    assert built_core_modules("vote") == base_modules | vote_modules | table_modules
     assert built_core_modules("gossip") == base_modules | {"gossip", "repair", "table"}
     assert built_core_modules(
         "mine", custom_protocols={"mine.py": "from .register import Register\n"}

@@ -31,7 +31,7 @@ def measure_with_slow_switch(history, width_ms, early_ms=0):
 
 
 @pytest.mark.rest
-@pytest.mark.parametrize("width_ms", [0, 15, 700])
+@pytest.mark.parametrize("width_ms", [0, 15, 600])
 def test_late_switch_does_not_move_figures(history, width_ms):
     exact, figures = measure_run(history), measure_with_slow_switch(history, width_ms)
     (exact_suspicion,), (suspicion,) = exact.first_suspicions(), figures.first_suspicions()

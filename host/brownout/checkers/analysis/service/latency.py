@@ -82,8 +82,11 @@ def measure_vote_delays_ms(run: RunIndex) -> dict[str, list[float]]:
     rows = []
     for decision in run.by_kind.get("decided", ()):
         key = (*_boot_key(decision), *_vote_key(decision))
-        if key in prevotes and key in precommits and key[2:] in proposed_ns and not decision.fields["caught_up"]:
-            prevote, precommit = prevotes[key], precommits[key]
+        # In round 0, the precommit also counts as the prevote.
+        is_short = run.manifest.has_short_vote and decision.fields["round"] == 0
+        precommit = precommits.get(key)
+        prevote = prevotes.get(key, precommit if is_short else None)
+        if prevote and precommit and key[2:] in proposed_ns and not decision.fields["caught_up"]:
             rows.append(
                 (
                     max(0.0, (happened_ns(prevote) - proposed_ns[key[2:]]) / 1e6),
