@@ -261,7 +261,10 @@ class ProgressChecker:
         """Whether the boards may have worked again by the deadline, and only the next request came later."""
         if self._uses_log or until_ns not in self._progress_times_ns:
             return False
-        return all(find_last_failure_ns(request.operation) < end_ns for request in waiting)
+        late = [request for request in waiting if find_last_failure_ns(request.operation) >= end_ns]
+        # Refusals show nothing while another board, which may have become the leader, is not asked.
+        is_refused = all(request.operation.status in REFUSALS for request in late)
+        return is_refused and {request.board for request in late} < {request.board for request in waiting}
 
     def _suggest_weaker_promise(self, start_ns: int, end_ns: int, until_ns: int) -> str:
         """For a stall of a user's code that ended once the absent voters were back.
@@ -308,16 +311,17 @@ class ProgressChecker:
         ]
         # A request that came after the bound and was served does not show that anybody had asked within it.
         requests = [one for one in requests if one.at_ns <= end_ns or one.operation.outcome is not Outcome.OK]
-        if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < (start_ns + end_ns) // 2:
+        middle_ns = (start_ns + end_ns) // 2
+        if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < middle_ns:
             return []
-        return requests if self._are_enough(requests, members, until_ns) else []
+        return requests if self._are_enough(requests, members, middle_ns, until_ns) else []
 
-    def _are_enough(self, requests: Sequence[Request], members: frozenset[str], until_ns: int) -> bool:
+    def _are_enough(self, requests: Sequence[Request], members: frozenset[str], middle_ns: int, until_ns: int) -> bool:
         if self._counts_only_writes and len(requests) < MIN_STALLED_WRITES:
             return False
         unanswered = (request for request in requests if not request.is_answered_by(until_ns))
         is_unanswered = any(not self._run.timeline.was_hindered(one.at_ns, one.at_ns, ()) for one in unanswered)
-        return is_unanswered or {request.board for request in requests} == members
+        return is_unanswered or {request.board for request in requests if request.at_ns >= middle_ns} == members
 
     def _describe_quorum(self, members: frozenset[str]) -> str:
         names = ", ".join(board for board in self._run.voters if board in members)
