@@ -311,10 +311,16 @@ class ProgressChecker:
         ]
         # A request that came after the bound and was served does not show that anybody had asked within it.
         requests = [one for one in requests if one.at_ns <= end_ns or one.operation.outcome is not Outcome.OK]
+        # Nor does one that came after the quorum had broken up.
+        requests = requests[: bisect_left(requests, True, key=lambda one: self._has_broken_up(start_ns, end_ns, one))]
         middle_ns = (start_ns + end_ns) // 2
         if not requests or requests[0].at_ns > start_ns or requests[-1].at_ns < middle_ns:
             return []
         return requests if self._are_enough(requests, members, middle_ns, until_ns) else []
+
+    def _has_broken_up(self, start_ns: int, end_ns: int, request: Request) -> bool:
+        members = self._lasting_quorums.members
+        return request.at_ns > end_ns and members(start_ns, request.at_ns) != members(start_ns, end_ns)
 
     def _are_enough(self, requests: Sequence[Request], members: frozenset[str], middle_ns: int, until_ns: int) -> bool:
         if self._counts_only_writes and len(requests) < MIN_STALLED_WRITES:
