@@ -232,8 +232,9 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
 
 def _describe_totals(result: ExplorationResult) -> str:
     seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
+    short_runs = f" and {result.rollout_count:,} short runs" if result.rollout_count else ""
     return (
-        f"{format_count(result.tried, 'seed')} of {result.campaign}:"
+        f"{format_count(result.tried, 'seed')}{short_runs} of {result.campaign}:"
         f" {format_count(len(result.violations), 'violation')},"
         f" {len(result.unknown)} unknown, "
         f"in {result.seconds:.1f} s ({seeds_per_s:.1f} a second); ended by: {result.ended}"
@@ -322,6 +323,7 @@ def warn_if_nondeterministic(result: ExplorationResult) -> None:
 def rerun_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: bool) -> int:
     """Reruns the variation that `explore` generates for this seed, stores it as a run, and prints the result."""
     from .. import runner as runner
+    from ..execution.recording.rerun_command import CAMPAIGN_COPY
     from ..search.assumptions import list_changed_settings
     from ..search.explore import draw_run_for_rig
 
@@ -332,6 +334,7 @@ def rerun_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: b
         )
     settings = list_changed_settings(campaign, variation.campaign) if result.verdict == "invalid" else ()
     notes = [describe_settings(settings)] if settings else []
+    notes += [f"these steps are saved as {CAMPAIGN_COPY}, beside the report"] if variation.campaign.steps else []
     print_result(as_json, result.document, lambda: print_verdict(result.document, result.folder, notes))
     return EXIT_CODES[result.verdict]
 

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from .. import verdicts
 from ..config.campaign.planner import can_follow_steps
@@ -26,10 +25,6 @@ from ..output import report
 from ..util.tasks import report_task
 from ..util.time_limits import is_from_time_limit
 from .planning import PlannedRun
-
-if TYPE_CHECKING:
-    pass
-
 
 HEALED_NOTE = "the rig is healed: no fault is left"
 JUDGING_SO_FAR = "judging the run so far"

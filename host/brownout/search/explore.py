@@ -83,6 +83,7 @@ class SeedResult:
     remedy: str = ""
     is_redrawn: bool = False  # the drawn settings did not work, so it ran with the user's
     left_out: Mapping[str, str] = field(default_factory=dict)  # what the quick loop could not check, and why
+    rollout_count: int = 0  # of the quick loop
     is_faultless: bool = False
     demands: Mapping[str, bool] = field(default_factory=dict)  # whether it has tested each
     missing_tests: tuple[str, ...] = ()  # the demands for whose sake alone it is unknown
@@ -114,6 +115,7 @@ class ExplorationResult:
     faultless: int = 0  # seeds in which no fault had an effect, and the network had no noise
     redrawn: int = 0
     left_out: dict[str, str] = field(default_factory=dict)
+    rollout_count: int = 0
     demands: DemandCounts = field(default_factory=DemandCounts, compare=False)
 
     @property
@@ -130,6 +132,7 @@ class ExplorationResult:
         self.faultless += result.is_faultless
         self.redrawn += result.is_redrawn
         self.left_out |= result.left_out
+        self.rollout_count += result.rollout_count
         self.acted.update(result.acted)
         self.demands.add_run(result.demands)
         for name, is_reached in result.limits.items():
@@ -274,6 +277,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         remedy=next(filter(None, remedies), ""),
         is_redrawn=is_redrawn,
         left_out=find.left_out,
+        rollout_count=find.rollout_count,
         demands=collect_demands(other_checks),
         missing_tests=() if is_cut_short else tuple(list_missing_tests(other_checks)),
         is_faultless=not acted and (isinstance(drawn, Attack) or drawn.noise.is_disabled),

@@ -42,6 +42,7 @@ def select_lines(
 
     power_lines = [line for line in lines if line.stop or line.turn.step.power]
     power_lines.sort(key=lambda line: line.turn.board in boards)
+    restarts = {line.turn.board: line for line in power_lines}
     clock_lines = [line for line in lines if line.turn.step.drift_ppm is not None and not line.turn.is_unnamed]
     changes = [last_by_sort[sort] for sort in (*latest_sorts, *rare_sorts)]
     changes += [line for line in lines if is_cited(line)][-MAX_CITED_LINES:]
@@ -49,7 +50,10 @@ def select_lines(
     # The mistake may be that of a board which has only sent the message, and keeps the rule itself.
     letters = {line.turn.received for line in changes}
     sending_lines = [line for line in lines if line.turn.board not in boards and not letters.isdisjoint(line.turn.sent)]
-    selected = [*changes, *sending_lines[-MAX_SENDING_LINES:], *power_lines[-MAX_POWER_LINES:], *clock_lines]
+    sending_lines = sending_lines[-MAX_SENDING_LINES:]
+    selected = [*changes, *sending_lines, *power_lines[-MAX_POWER_LINES:], *clock_lines]
+    # It may have lost something in its last restart.
+    selected += [restarts[line.turn.board] for line in sending_lines if line.turn.board in restarts]
     selected_ids = set(map(id, selected))
     return [line for line in lines if id(line) in selected_ids]
 

@@ -8,8 +8,9 @@ from brownout import read_campaign
 from brownout.search import first_tries
 from brownout.search.explore import draw_run_for_rig, explore_seeds, try_seed
 from cli_runner import run_brownout
-from quick_searches import EVENTS, NOT_STORED, OWN, write_desk, write_published
+from quick_searches import EVENTS, NOT_STORED, OWN, search_quickly, write_desk, write_own, write_published
 from sim_runner import SIM_RIG, run_on_sim
+from thoroughness import quick_or_long
 
 pytestmark = pytest.mark.rest
 
@@ -18,6 +19,12 @@ DEAD_AFTER_BOOT = (
     "        rows = [row for",
     "        if self.node.boot > 1:\n            return client, request, schema.BUSY, None\n        rows = [row for",
 )
+VOTE_NOT_STORED = ("self.voted = source\n            self._save()", "self.voted = source")
+ONE_LEADER = """
+def always(boards, before):
+    epochs = [board["epoch"] for board in boards.values() if board["leads"]]
+    assert len(epochs) == len(set(epochs))
+"""
 
 
 def test_first_seed_finds_what_the_campaign_as_written_shows():
@@ -54,6 +61,16 @@ def test_seed_repeats_a_find_with_few_steps_that_sound_code_passes(tmp_path, bug
     assert run_on_sim(short).verdict == "invalid"
     sound = write_desk(tmp_path / "sound", "", ("next",), check=EVENTS)
     assert run_on_sim(replace(short, sources=sound.sources)).verdict != "invalid"
+
+
+@pytest.mark.parametrize("seed", range(1, quick_or_long(1, 4) + 1))
+def test_find_of_an_invariant_is_shortened_and_passes_with_sound_code(tmp_path, seed):
+    """The rule breaks in the middle of a trial, where other messages have been left out."""
+    planted = write_own(tmp_path / "planted", "ticket", VOTE_NOT_STORED, workload='model = "unique"', check=ONE_LEADER)
+    short = search_quickly(planted, 120_000, seed).shorten()
+    assert len(short.steps) <= 15 and run_on_sim(short).verdict == "invalid"
+    sound = write_own(tmp_path / "sound", "ticket", workload='model = "unique"', check=ONE_LEADER)
+    assert run_on_sim(replace(short, sources=sound.sources)).verdict == "valid"
 
 
 @pytest.mark.long

@@ -211,10 +211,10 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
         heading = f"these steps alone break the same rule; {others}"
         if shrunk.get("has_other_arrivals"):
             heading = "these steps break the same rule, with other messages that are not shown"
-        if line_count := shrunk.get("abridged_from"):
-            heading = f"of {line_count} steps that break the same rule, these are the last faults and changes"
-        if shrunk["board_count"] < len(history.board_names()):
-            heading = f"on {shrunk['board_count']} boards instead of {len(history.board_names())}, {heading}"
+    if line_count := shrunk.get("abridged_from"):
+        heading = f"of {line_count} steps that break the same rule, these are the last faults and changes"
+    if shrunk["board_count"] < len(history.board_names()):
+        heading = f"on {shrunk['board_count']} boards instead of {len(history.board_names())}, {heading}"
     finding = RunFinding(story.sentence, story.board, story.at_s, story.clock)
     steps = build_shrunk_steps(shrunk, finding, history.board_names(), FieldLog(history).cite_origin)
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)

@@ -45,7 +45,7 @@ class Moments:
         self._archives = [Archive(random, self._make_moment) for _ in range(4)]
         self._by_branches, self._by_path, self._by_relations, self._by_damage = self._archives
         self._minority_bit, self._late_bit = cluster.bits["is in a minority"], cluster.bits["the message is late"]
-        self.rollout_count = 0
+        self.rollout_count, self.max_history = 0, MAX_HISTORY
 
     @property
     def has_seen_damage(self) -> bool:
@@ -105,7 +105,7 @@ class Moments:
         """Returns in how many rollouts such a step has occurred."""
         cluster, rollout = self._cluster, self.rollout_count
         length, last_input, hit_count = len(cluster.trail), cluster.trail[-1], rollout
-        if length >= MAX_HISTORY:
+        if length >= self.max_history:
             return hit_count
         context = effects | self._size_bit | (board in self._links.minority and self._minority_bit)
         is_late = type(last_input) is tuple and last_input[4] != cluster.now_ms
@@ -129,7 +129,7 @@ class Moments:
         before = self._relations.read_state(self._cluster.nodes[board])
         self._cluster.restart(board)
         self._relations.note_restart(board, before)
-        if len(self._cluster.trail) < MAX_HISTORY:
+        if len(self._cluster.trail) < self.max_history:
             self._note_damage(board, self._size_bit)
 
     def _note_damage(self, board: int, context: int) -> None:

@@ -42,7 +42,7 @@ class Rollouts:
         cluster.begin(settings[0])
         self.rules, self._links, self.relations = QuickRules(cluster), Links(cluster, random), Relations(cluster)
         self.ending = Ending(cluster, self._links, self.rules, random)
-        self._moments = Moments(cluster, self._links, self.relations, random)
+        self.moments = Moments(cluster, self._links, self.relations, random)
         self._next_moments: list[Moment | None] = []
         self._total_timeouts, self._known_effects = 0.0, 0
         self._cued: tuple[int, int] | None = None  # a board to strike at, and after how many further messages
@@ -69,20 +69,20 @@ class Rollouts:
 
         # The ending then shows what these boards have lost.
         self._cue_bits = 0
-        if self._may_restart and random.random() < (0.45 if self._moments.has_seen_damage else 0.2):
+        if self._may_restart and random.random() < (0.45 if self.moments.has_seen_damage else 0.2):
             for board in cluster.boards:
                 if random.random() < 0.6:
-                    self._moments.restart(board)
+                    self.moments.restart(board)
         self.ending.run(self._rank_boards(), 0.85 if any(self.relations.damage) else 0.7)
 
     def _begin(self) -> Moment | None:
         if not self._next_moments and self._random.random() > FRESH_SHARE:
-            self._next_moments = [self._moments.pick()] * ROLLOUTS_PER_PICK
+            self._next_moments = [self.moments.pick()] * ROLLOUTS_PER_PICK
         moment = self._next_moments.pop() if self._next_moments else None
         if moment is None:
-            self._moments.begin_afresh(self._random.choice(self._settings))
+            self.moments.begin_afresh(self._random.choice(self._settings))
         else:
-            self._moments.begin_at(moment)
+            self.moments.begin_at(moment)
         self._focus = 1 if moment is None else moment.focus
         return moment
 
@@ -99,7 +99,7 @@ class Rollouts:
         self._change_rate, self._request_rate = choose((0.05, 0.15, 0.4)), choose((0.3, 1, 1, 3, 6))
         self._echo_rate = links.may_echo * choose((0, 0, 0.5, 2))
         self._echo_share = links.may_echo * choose((0, 0.3, 0.8))
-        restart_shares = (0, 0.1, 0.4, 0.8) if self._moments.has_seen_damage else (0, 0, 0.1, 0.4)
+        restart_shares = (0, 0.1, 0.4, 0.8) if self.moments.has_seen_damage else (0, 0, 0.1, 0.4)
         self._restart_share = self._may_restart * choose(restart_shares)
         self._lag_ms = ("hold" in links.allowed) * choose((0, 0, 0, 0.1, 0.3)) * self._timeout_ms
         links.draw_noise()
@@ -125,7 +125,7 @@ class Rollouts:
     # Cues.
 
     def _on_step(self, board: int, path: int, effects: int) -> None:
-        hit_count = self._moments.note_step(board, path, effects)
+        hit_count = self.moments.note_step(board, path, effects)
         if new_effects := effects & ~self._known_effects:
             self._effect_counts |= {bit: 1.0 for bit in self.cluster.bits.values() if bit & new_effects}
             self._known_effects |= effects
@@ -134,7 +134,7 @@ class Rollouts:
 
     def _draw_cue(self, board: int, effects: int, hit_count: int) -> None:
         draw, is_calm = self._random.random, self.cluster.now_ms < self._calm_until_ms
-        is_cued = effects & LASTING and draw() * hit_count < self._rarity_zeal * self._moments.rollout_count
+        is_cued = effects & LASTING and draw() * hit_count < self._rarity_zeal * self.moments.rollout_count
         for bit, chance in self._cue_chances.items():
             if effects & bit:
                 self._effect_counts[bit] += 1 / CUE_SHARE
@@ -165,7 +165,7 @@ class Rollouts:
             self._restart_counts[moment.forgotten] += 1
             if draw() < 0.5:  # the others may first act on what it has told them
                 self._links.drain()
-            self._moments.restart(moment.focus)
+            self.moments.restart(moment.focus)
         if duration_ms and draw() < 0.65:
             self._strike(moment.focus)
         if self._links.may_echo and draw() < 0.3:  # in this rare state, does any old message have a new effect?
@@ -205,7 +205,7 @@ class Rollouts:
         self._focus, self._calm_until_ms = board, self.cluster.now_ms + self._grace_ms
         if draw() < self._restart_share:
             for each in choose((boards, [board], [board], [board], [choose(boards)])):
-                self._moments.restart(each)
+                self.moments.restart(each)
         if draw() < 0.75:
             self._change_links(board)
         # What a board takes on behind a cut makes its state differ, and a request keeps the others at work.

@@ -39,6 +39,8 @@ LOW_LIMITS_SHARE = 0.75  # of the seeds that vary the settings
 USUAL_TIMEOUT_MS = 200  # for code that shows no waits
 CALM_TRIAL_S = 3.0  # of the run without faults that shows whether drawn settings work at all
 STEPS_PER_CALL = 4  # a call of the ordinary simulator takes as long as so many steps of the quick loop
+FEW_STEPS = 12  # a longer find is searched for again, in shorter runs
+RETRY_STEPS = 150_000
 MAX_REFUTATIONS = 3  # of one rule; then the quick loop evidently cannot judge it
 LEFT_OUT_FACTOR = 3  # if it has to leave a check out, it gets so much less time
 
@@ -55,6 +57,7 @@ class Find:
     simulated: Simulated | None = None
     shorten: Callable[[], Campaign] | None = None
     left_out: dict[str, str] = field(default_factory=dict)
+    rollout_count: int = 0
 
 
 def find_obstacle(campaign: Campaign) -> str:
@@ -115,7 +118,8 @@ class QuickSearch:
                     return replace(find, shorten=partial(self._shorten, suspect, find))
                 refuted_counts[suspect.rule] += 1
         reason = "the ordinary simulator does not confirm what it suspects"
-        return Find(left_out={rule: reason for rule, n in refuted_counts.items() if n >= MAX_REFUTATIONS} | left_out)
+        refuted = {rule: reason for rule, count in refuted_counts.items() if count >= MAX_REFUTATIONS}
+        return Find(left_out=refuted | left_out, rollout_count=self.rollouts.moments.rollout_count)
 
     def find_suspect(self) -> Suspect | None:
         """Makes one rollout."""
@@ -152,5 +156,31 @@ class QuickSearch:
         if not list_excluded_kinds(find.campaign).isdisjoint(("drop", "split", "hold", "duplicate")):
             return shorten_steps(find.campaign, self._rig, self._seed, find.simulated.found)
         with self.running():
-            finds = map(self._confirm, Shortener(self.rollouts, suspect, 3 * self._timeout_ms).run())
-            return next(filter(None, finds), find).campaign or find.campaign
+            short = self._leave_out_inputs(self.rollouts, suspect) or find.campaign
+            if len(short.steps) > FEW_STEPS and (earlier := self._find_earlier_suspect(suspect)):
+                other = self._leave_out_inputs(*earlier) or short
+                short = other if len(other.steps) < len(short.steps) else short
+        return short
+
+    def _leave_out_inputs(self, rollouts: Rollouts, suspect: Suspect) -> Campaign | None:
+        finds = map(self._confirm, Shortener(rollouts, suspect, 3 * self._timeout_ms).run())
+        return next((find.campaign for find in finds if find is not None), None)
+
+    def _find_earlier_suspect(self, suspect: Suspect) -> tuple[Rollouts, Suspect] | None:
+        """Searches anew among ever shorter runs, and leaves the cluster with the setting of the shortest.
+
+        To leave inputs out cannot move a failure from the seventh election to the first.
+        """
+        found, setting, used_rollouts = None, self.cluster.setting, self.rollouts
+        last_step_count = self.cluster.executed_call_count + RETRY_STEPS
+        while self.cluster.executed_call_count < last_step_count:
+            if self.rollouts is used_rollouts:  # the test of a stall needs that as it is
+                self.cluster.on_step = None
+                self.rollouts = self._make_rollouts()
+                self.rollouts.moments.max_history = len(suspect.trail) // 2
+            other = self.find_suspect()
+            if other is not None and other.rule == suspect.rule and len(other.trail) < len(suspect.trail):
+                suspect, setting, used_rollouts = other, self.cluster.setting, self.rollouts
+                found = used_rollouts, suspect
+        self.cluster.setting = setting
+        return found

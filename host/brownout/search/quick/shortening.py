@@ -117,6 +117,7 @@ class Shortener:
         cluster.begin(cluster.setting)
         requests: dict[tuple[int, int], Request] = {}
         for _number, entry, is_prompt, _is_idle in entries:
+            cluster.queue.clear()  # if this input breaks the rule, earlier messages must not count as under way
             if not isinstance(entry, tuple):
                 cluster.replay([entry])
             elif not isinstance(entry, Request):

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.ineffective import list_unread_settings
 from ...config.campaign.led_steps import MAX_WAIT_MS, RESET, Leading, LinkLimits, Step
 from ...execution.steps.injector import FAULT_DELAY_S
 from ...execution.steps.post import Letter, Post
@@ -96,7 +97,10 @@ def _was_prompt(letter: Letter) -> bool:
 def write_campaign(cluster: LeanCluster, suspect: Suspect) -> Campaign:
     """The campaign that takes the trail, and then lets the boards run freely. This uses up the cluster's state."""
     setting, campaign = cluster.setting, cluster.setting.campaign
-    timing = {"seed": setting.seed, "catch_up_early": 1, "notice_absence": 1, **campaign.timing}
+    # A campaign with steps has to ask for what is otherwise the default.
+    unread_names = list_unread_settings(replace(campaign, timing={"notice_absence": 1}))
+    timing = {"seed": setting.seed, "catch_up_early": 1} | ({} if unread_names else {"notice_absence": 1})
+    timing |= campaign.timing
     writer, cluster.on_step = StepWriter(cluster, Post(setting.plan)), None
     try:
         cluster.begin(setting)
@@ -122,4 +126,5 @@ def write_campaign(cluster: LeanCluster, suspect: Suspect) -> Campaign:
         faults=(FaultSpec("search", "split", 0.0, duration_s, groups=groups),) if is_split else (),
         workload=list_workloads(campaign.workload, avoids_writes=not suspect.has_load)[0],
         timing=timing,
+        checks=replace(campaign.checks, allow_idle_faults=True),  # mended code may leave the steps
     )
