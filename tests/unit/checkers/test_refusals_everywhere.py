@@ -23,7 +23,8 @@ class Leader:
         pass
 
     def on_command(self, client, request, operation, key, value, expected):
-        is_leading = self.node.board == 1 and not (1000 < self.node.now_ms < {back_ms} or 9500 < self.node.now_ms < 10500)
+        now_ms = self.node.now_ms
+        is_leading = self.node.board == 1 and not (1000 < now_ms < {back_ms} or 9500 < now_ms < 10500)
         self.node.reply(client, request, schema.OK if is_leading else schema.REFUSED, None, 0)
 
 
