@@ -246,6 +246,8 @@ def _check_answers_survive_reboot(run: Run, findings: Findings) -> int:
     answers: dict[str, list[tuple[int, int, Operation]]] = {}  # board -> (time, height, operation), in time order
     for operation in run.acknowledged(LOG_OPERATIONS):
         boards = run.takers.get((operation.client, operation.request), set()) | {operation.board}
+        if run.manifest.has_short_vote and operation.answered:  # a board may answer a read without submitting it
+            boards.add(operation.answered)
         if operation.height is None or operation.finished_ns is None or len(boards) > 1:
             continue
         if operation.finished_ns - operation.invoked_ns < MAX_SINGLE_ATTEMPT_NS:

@@ -284,6 +284,17 @@ def test_promises_detects_lost_acknowledged_height() -> None:
     assert check.evidence[0]["operation"] == "put"
 
 
+def test_promises_holds_no_board_to_a_read_that_another_has_answered() -> None:
+    builder = build_healthy_run()
+    builder.run_operation("get", "k0", board="b2", boards=["b1", "b3"], voting=["b1", "b3"])
+    builder.cut_power("f02", "b2")
+    history = builder.history()
+    history.manifest["has_short_vote"] = True
+    assert "b2 had answered a get" in promises.check(Run(history)).detail
+    history.operations[-1].answered = "b1"
+    assert promises.check(Run(history)).verdict is Verdict.VALID
+
+
 def test_promises_detects_vote_at_decided_height() -> None:
     builder = build_healthy_run()
     builder.emit("b2", "prevoted", height=3, round=1, value_id=None, valid_round=-1)
