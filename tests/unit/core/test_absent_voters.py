@@ -95,6 +95,23 @@ def test_delay_raises_the_patience_unless_a_voter_has_just_returned(seed):
     assert hear_after(2, PROPOSE_TIMEOUT_MS, delay_ms) > delay_ms
 
 
+@pytest.mark.repeats(keep=2)
+@pytest.mark.parametrize("seed", range(10))
+def test_light_load_forgets_a_late_vote_within_seconds(seed):
+    draw = random.Random(seed)
+    cluster = make_vote_cluster(5, seed=seed)
+    time_writes(cluster, cluster.voters, 80)  # the windows have reached their full length
+    attendance, delay_ms = vote_protocol(cluster, 1).attendance, draw.randint(100, 300)
+    attendance.debts[2] = 0, cluster.node(1).now_ms
+    cluster.node(1).now_ms += delay_ms
+    attendance.settle(2, 0, True)
+    assert attendance.find_patience_ms() > delay_ms
+    for _write in range(12):
+        cluster.run(draw.randint(1000, 2000))
+        time_writes(cluster, cluster.voters, 1)
+    assert attendance.find_patience_ms() < 50
+
+
 def test_divided_votes_do_not_wait_for_absent_voters():
     """Of the three voters that are left, one misses a proposal. Only the absent two could still complete a quorum."""
     cluster = make_vote_cluster(5)
