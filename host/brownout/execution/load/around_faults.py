@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Collection, Hashable
+from collections.abc import Collection
 from dataclasses import dataclass
 from functools import partial
 
@@ -25,8 +25,9 @@ from ...config.faults.planned import PlannedFault
 from ...history.types import FaultRecord, FaultStage
 from ...protocols.operations import GOSSIP_OPERATIONS, LOCAL_READ_OPERATIONS, LOG_OPERATIONS
 from .background import can_read_store
-from .fault_edges import FaultEdges, describe_as_applied, find_avoided_boards
+from .fault_edges import EdgeName, FaultEdges, describe_as_applied, find_avoided_boards
 from .onset_pace import MAX_ASKING_S, Edge, OnsetPace
+from .onset_writes import OnsetWrites
 from .requests import PendingOperation, RequestLoop
 from .slots import ClientSlot
 from .source import RequestSource
@@ -84,8 +85,8 @@ class AroundFaultClients(RequestSource):
     def _choose_probes(self) -> dict[str, Collection[str]]:
         """Each operation with which to probe -> those whose answers show the same.
 
-        On the built-in log, a `get` needs a quorum and waits for any write that is held up, but wears no flash. Other
-        protocols may answer reads alone, so they get a write, as does a load without reads.
+        On the built-in log, a `get` needs a quorum and waits for any write that is held up, but wears no flash; see
+        onset_writes.py. Other protocols may answer reads alone, so they get a write, as does a load without reads.
         """
         loop, probes = self._loop, dict[str, Collection[str]]()
         specs = {name: loop.operation_spec(name) for name in loop.plan.mix if not loop.operation_spec(name).after}
@@ -122,7 +123,7 @@ class AroundFaultClients(RequestSource):
             else:
                 client.watch(fault.id, (), enough_after_s=AFTERMATH_S)
 
-    def _ask_densely(self, name: Hashable, edge: Edge) -> None:
+    def _ask_densely(self, name: EdgeName, edge: Edge) -> None:
         for client in self._clients:
             client.ask_densely(name, edge)
 
@@ -142,6 +143,7 @@ class FaultClient:
         self._is_around_faults = bool(loop.plan.around_faults_per_s)  # otherwise it asks only at their edges
         self._sparse_period_s = 1 / loop.plan.around_faults_per_s if self._is_around_faults else SPARSE_PERIOD_S
         self._pace = OnsetPace(onset_per_s, loop.pool.seed) if onset_per_s else None
+        self._writes = OnsetWrites(loop) if self._is_for_log else None
         self._unanswered_count = 0  # of the probes since the last answer, or the last news of an edge
         self._slots: list[ClientSlot] = []
         # The log remembers only a few clients. It needs no more than these, whose second tries then keep up the rate.
@@ -171,13 +173,15 @@ class FaultClient:
             self._is_asking = True
             self._ask_when_due(self._timer_number)
 
-    def ask_densely(self, name: Hashable, edge: Edge) -> None:
+    def ask_densely(self, name: EdgeName, edge: Edge) -> None:
         """Takes the news of an edge."""
         pace, now_s = self._pace, self._loop.task.now_s()
         if pace is None:
             return
         was_dense = pace.is_dense(now_s)
         pace.note_edge(name, edge)
+        if self._writes is not None:
+            self._writes.note_edge(name, edge)
         if not pace.is_dense(now_s):
             return
         self._unanswered_count = 0
@@ -310,7 +314,7 @@ class FaultClient:
         return self._slots[-1]
 
     def _ask(self, slot: ClientSlot, boards: list[str], due_s: float) -> PendingOperation:
-        loop, name = self._loop, self._operation
+        loop, name = self._loop, (self._writes and self._writes.choose_write(due_s)) or self._operation
         request_fields = loop.generate_request(slot, name)
         if loop.operation_spec(name).stays:
             boards = [loop.boards[slot.client % len(loop.boards)]]

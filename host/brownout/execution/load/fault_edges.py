@@ -11,7 +11,7 @@ boards, and is corrected when its record comes. Must not send anything.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field, replace
 
 from ...config.campaign.workload import ONSET_LEAD_S
@@ -26,6 +26,7 @@ MAX_SWITCHING_S = 3.0  # dense probes wait no longer for a switch whose speed is
 SWITCH_JITTER_S = 0.05  # a switch may be this much slower than it was the last time
 MAX_END_DOUBT_S = 0.15  # a bench dates a boot to within this time
 BEGINNING, END = "beginning", "end"
+EdgeName = tuple[str, str]  # the fault's id, and one of those
 
 
 @dataclass
@@ -47,7 +48,7 @@ class FaultEdges:
     on_edge: is called with an edge's name whenever the probes should be dense for it from now on.
     """
 
-    def __init__(self, loop: RequestLoop, on_edge: Callable[[Hashable, Edge], None]) -> None:
+    def __init__(self, loop: RequestLoop, on_edge: Callable[[EdgeName, Edge], None]) -> None:
         self._loop = loop
         self._on_edge = on_edge
         self._faults: dict[str, FollowedFault] = {}  # those that have begun, and are not healed
@@ -151,7 +152,7 @@ class FaultEdges:
     def _call_ahead_of(self, edge_s: float, action: Callable[[], None]) -> None:
         self._loop.task.call_at(edge_s - ONSET_LEAD_S - self._loop.lead_s, action)
 
-    def _note_edge(self, name: Hashable, acts_s: float, avoided_boards: Collection[str]) -> None:
+    def _note_edge(self, name: EdgeName, acts_s: float, avoided_boards: Collection[str]) -> None:
         self._on_edge(name, Edge(self._loop.task.now_s(), acts_s, avoided_boards))
 
 

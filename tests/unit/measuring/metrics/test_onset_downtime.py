@@ -138,7 +138,7 @@ def test_stall_of_the_next_fault_is_not_this_ones():
 @pytest.mark.schedule_only
 def test_onset_of_the_log_is_the_wait_for_a_dead_proposer(timeout_ms):
     timing = f"[timing]\nnotice_absence = 0\npropose_timeout_ms = {timeout_ms}\n"
-    text = f"{LOG_CAMPAIGN}mix = {{ put = 1 }}\naround_faults_per_s = 2.5\n{timing}{format_fault('cut', 2, 2)}"
+    text = f"{LOG_CAMPAIGN}around_faults_per_s = 2.5\n{timing}{format_fault('cut', 2, 2)}"
     history = run_on_sim(parse_campaign_text(text)).history
     (row,) = check_history(history)["metrics"]["faults"]
     served = [one for one in history.operations if one.finished_ns and len(one.tried) == 1]
