@@ -25,17 +25,17 @@ def write_in_home(name, text):
 def list_starts(code):
     write_in_home("bench/code", code)
     starts = write_in_home("bench/starts", "")
-    done = starts.with_name("night.done")
+    done = starts.with_name("soak.done")
     done.unlink(missing_ok=True)
-    subprocess.run(["systemctl", "--user", "start", "night"], check=True)
+    subprocess.run(["systemctl", "--user", "start", "soak"], check=True)
     wait_until(done.exists, "the night is over", TIMEOUT_S)
-    subprocess.run(["systemctl", "--user", "restart", "night"], check=True)  # as after a reboot
-    assert subprocess.check_output(["systemctl", "--user", "show", "-P", "ConditionResult", "night"]) == b"no\n"
+    subprocess.run(["systemctl", "--user", "restart", "soak"], check=True)  # as after a reboot
+    assert subprocess.check_output(["systemctl", "--user", "show", "-P", "ConditionResult", "soak"]) == b"no\n"
     return starts.read_text().splitlines()
 
 
 unit = Path(sys.argv[1]).read_text().split("```ini\n")[1].split("```")[0]
-write_in_home(".config/systemd/user/night.service", unit.replace("RestartSec=60", "RestartSec=0"))
+write_in_home(".config/systemd/user/soak.service", unit.replace("RestartSec=60", "RestartSec=0"))
 write_in_home("brownout/.venv/bin/brownout", SCRIPT).chmod(0o755)
 start_user_manager()
 Path(sys.argv[2]).write_text(json.dumps({code: list_starts(code) for code in "0123"}))

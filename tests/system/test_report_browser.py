@@ -273,7 +273,7 @@ MISPLACED_LABELS = """(() => {
 @pytest.mark.parametrize(
     ("bug", "seed", "labels"),
     [
-        ("lock-not-persisted", 7, ("precommitted A", "cut: b2", "booted with no lock")),
+        ("lock-not-persisted", 7, ("precommitted A", "cut: b3", "booted with no lock")),
         ("quorum-of-the-living", 13, ("split: b1 b5 / b2 b3 b4", "decided A at height")),
         ("stale-read", 8, ("clients", "put k0", "get k0", "no value")),
         ("idle-voter-never-polls", 29, ("at the limit, b2 lags", "behind b3")),

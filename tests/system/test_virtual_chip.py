@@ -41,7 +41,7 @@ while left:
 """
 # Every way in which firmware may ask for something, chosen over the journal's first byte, which only ever loses bits.
 RESET_MODES_PROGRAM = b"""
-import brownout_rom, sys
+import brownout_rom, sys, time
 wish = bytearray(1)
 brownout_rom.flash.journal.readblocks(0, wish, 0)
 print("cause", brownout_rom.reset_cause, wish[0])
@@ -51,6 +51,7 @@ if wish[0] == 255:
 if wish[0] == 127:
     brownout_rom.reset("watchdog")
 if wish[0] == 63:
+    time.sleep(2)  # a busy host has to open the port before that is gone
     brownout_rom.power_off()
 print("settled")
 """

@@ -23,7 +23,6 @@ from ..config.campaign.file import Campaign
 from ..config.rig.file import Rig
 from ..errors import UsageError, extra_install_command
 from ..util import resources
-from .sweep.grid import hash_files, list_input_files
 from .sweep.read_files import hash_file, watch_read_files
 from .workers import Job, ProcessPoolWorkers, collect_results
 
@@ -91,6 +90,8 @@ class WatchedJob:
 
     def hash_inputs(self) -> dict[tuple[str, str], str]:
         """The path of each file, by its name and hash. Brownout and an interpreter may be installed anywhere."""
+        from .sweep.grid import hash_files, list_input_files  # it imports the reports, which a search does not need
+
         files = {path for campaign, rig in self.inputs for path in list_input_files(campaign, rig, None)}
         files = files.union(self.data_files) - {Path(rig.source) for _campaign, rig in self.inputs}
         hashes = {(path.name, hash_file(str(path))): str(path) for path in sorted(filter(os.path.isfile, files))}

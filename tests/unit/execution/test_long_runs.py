@@ -76,7 +76,8 @@ def test_worst_faults_come_first_and_all_are_in_the_csv(result):
         if line["recovery_state"] in ("measured", "cut_short")
     }
     printed = [line.split()[0] for line in run_brownout("check", str(result.folder)).stdout.splitlines() if line]
-    assert [times_ms[word] for word in printed if word in lines] == sorted(times_ms.values(), reverse=True)[:10]
+    worst_ms = sorted(times_ms.values(), reverse=True)[:10]
+    assert [times_ms[word] for word in printed if word in lines] == worst_ms * 2, "in each of the two tables"
 
 
 def test_each_kind_has_its_median_and_worst(result):

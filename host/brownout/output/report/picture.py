@@ -22,7 +22,7 @@ WIDTH, LEFT, RIGHT = 460, 30, 8
 TOP, ROW_HEIGHT, FAULT_ROW_HEIGHT = 52, 36, 22
 MAX_STEPS, MAX_BOARDS = 10, 7
 MAX_CAUSAL_STEPS = 16  # of a story that has every fault that matters
-LETTER_WIDTH = 6.9
+LETTER_WIDTH = 7.5  # with DejaVu Sans, the widest of the usual fonts
 CLIENTS = "clients"
 BAR_WIDTH = 7
 

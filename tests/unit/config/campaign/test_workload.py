@@ -269,7 +269,8 @@ def test_operation_records_answering_board(lab):
     lab.boards.behaviours["b1"] = "silent"
     operations, _ = lab.run_workload(40)
     assert {operation.answered for operation in operations if operation.status in ("ok", "mismatch")} == {"b2", "b3"}
-    assert all(operation.answered == operation.board for operation in operations if operation.status == "ok")
+    # On a busy host, a board's answer may come after the client has gone on to the next.
+    assert all(one.answered in (one.board, *one.tried[:-1]) for one in operations if one.status == "ok")
     assert all(operation.answered is None for operation in operations if operation.status in ("timeout", "unsent"))
 
 

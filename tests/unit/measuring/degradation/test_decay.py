@@ -253,7 +253,8 @@ def test_readings_of_a_night_are_bounded():
 
 @pytest.mark.rest
 def test_leak_shows_while_the_run_goes_on_beside_the_verdict_and_on_the_page(tmp_path):
-    folder = record_run(QUIET_NIGHT, 1, tmp_path, firmware=copy_and_patch_firmware(tmp_path / "leaky", *LEAK))
+    leak = *LEAK[:2], LEAK[2].replace('b"leak"', 'b"leak" * 3')  # an early alarm needs more than the filling log adds
+    folder = record_run(QUIET_NIGHT, 1, tmp_path, firmware=copy_and_patch_firmware(tmp_path / "leaky", *leak))
     printed = run_brownout("check", str(folder), folder=tmp_path, code=0).stdout
     assert re.search(
         r"^observed +The memory in use on b2 grew from [^\n]*\nspent +journal at most", printed, re.MULTILINE

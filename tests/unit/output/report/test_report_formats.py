@@ -45,7 +45,8 @@ def test_every_format_matches_verdict(tmp_path: Path, capsys: pytest.CaptureFixt
     delay = analysis["metrics"]["prevote_to_precommit_ms"]
     assert f"| prevote to precommit | {format_ms(delay['median'])} | {delay['count']} |" in texts["md"]
     for row in analysis["faults"]:
-        assert f"| {row['fault']} {row['kind']} | {format_time(row['during']['outage']['log'])}" in texts["md"]
+        (line,) = [line for line in texts["md"].splitlines() if line.startswith(f"| {row['fault']} {row['kind']} |")]
+        assert f"| {format_time(row['during']['outage']['log'])} |" in line
     assert "_ms" not in texts["md"].partition("\n## ")[2]
 
     suite = ElementTree.fromstring(texts["junit"].encode())
