@@ -296,6 +296,18 @@ def test_later_rounds_skip_boards_without_stake() -> None:
 # Faults.
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_hub_without_stake_ends_the_round_of_a_dead_proposer(seed: int) -> None:
+    """The others hear only the hub, whose precommit has no weight."""
+    cluster, hub = make_cluster(5, seed=seed, notice_absence=seed % 2), random.Random(seed).randint(2, 5)
+    execute_command(cluster, 1, UNBOND, str(hub), "10")
+    fill_epoch(cluster)
+    assert wait_for_same_state(cluster)
+    cluster.power_off(round_proposer(cluster))
+    cluster.drop = lambda sent, target: sent.to < schema.FIRST_CLIENT and hub not in (sent.source, target)
+    assert execute_command(cluster, hub, PUT, "k", "w")[0] == schema.OK
+
+
 def test_state_copy_includes_stakes() -> None:
     cluster = make_cluster(4, 1)
     StakeWeightedMonitor(cluster)
