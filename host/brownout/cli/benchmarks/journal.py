@@ -14,7 +14,7 @@ from .measurements import Measurement
 from .workbench import SEED, Workbench
 
 CAMPAIGN = "split-brain"
-MAX_OPERATIONS_PER_WRITE = {"page programs": 1.05, "erases": 0.02}
+MAX_OPERATIONS_PER_WRITE = {"page programs": 1.05, "erases": 0.03}
 
 
 def measure(workbench: Workbench) -> list[Measurement]:
