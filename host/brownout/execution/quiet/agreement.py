@@ -73,6 +73,11 @@ class ReplicatedState:
         # A board that is stuck would make every later heal wait in vain, so it counts only once it has moved.
         self.given_up = {board: old for board, old in self.given_up.items() if self._lacks(board, old)}
 
+    def settle(self, boards: Iterable[str]) -> None:
+        """They hold what is awaited, though they never said so. Under load, no later heal could see that again."""
+        for versions in map(self.versions.__getitem__, boards):
+            versions |= {key: new for key, new in self.awaited.items() if key not in versions or versions[key] < new}
+
     def list_lagging(self, boards: Iterable[str]) -> list[str]:
         return [board for board in boards if self._lacks(board, self.awaited)]
 
@@ -166,7 +171,9 @@ class ReportedAgreement:
 
         # A power cut may lose the event of an update, and boards forget deleted keys. Their digests settle that.
         if (lag[STORE] or lag[MIRROR]) and self._cluster_state.wait_for_equal_digests(awaited_boards, 0.0):
-            del lag[STORE], lag[MIRROR]
+            with self._lock:
+                for name in (STORE, MIRROR):
+                    self._states[name].settle(lag.pop(name))
         if not lag[OWN]:
             lag[DIGESTS] = self._list_boards_with_odd_digests(awaited_boards)
         return {name: lagging for name, lagging in lag.items() if lagging}
