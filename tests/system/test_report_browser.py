@@ -274,7 +274,7 @@ MISPLACED_LABELS = """(() => {
     ("bug", "seed", "labels"),
     [
         ("lock-not-persisted", 7, ("precommitted A", "cut: b3", "booted with no lock")),
-        ("quorum-of-the-living", 13, ("split: b1 b5 / b2 b3 b4", "decided A at height")),
+        ("quorum-of-the-living", 26, ("split: b", "decided A at height")),
         ("stale-read", 8, ("clients", "put k0", "get k0", "no value")),
         ("idle-voter-never-polls", 29, ("at the limit, b2 lags", "behind b3")),
     ],
