@@ -41,7 +41,7 @@ while left:
 """
 # Every way in which firmware may ask for something, chosen over the journal's first byte, which only ever loses bits.
 RESET_MODES_PROGRAM = b"""
-import brownout_rom, sys, time
+import brownout_rom, sys
 wish = bytearray(1)
 brownout_rom.flash.journal.readblocks(0, wish, 0)
 print("cause", brownout_rom.reset_cause, wish[0])
@@ -51,7 +51,7 @@ if wish[0] == 255:
 if wish[0] == 127:
     brownout_rom.reset("watchdog")
 if wish[0] == 63:
-    time.sleep(2)  # a busy host has to open the port before that is gone
+    sys.stdin.read(1)  # its port goes with the power, so it waits until the host has read everything
     brownout_rom.power_off()
 print("settled")
 """
@@ -238,13 +238,14 @@ def test_reset_needs_power(lab: LabUnderTest) -> None:
 
 
 def test_firmware_can_exit_reset_and_power_off(lab: LabUnderTest, open_port: Any) -> None:
-    wait_until(lambda: not lab.power_state("wishes")["on"], "it let go of its supply for the first time")
+    lab.labctl_json("power", "off", "wishes")
     lab.labctl_json("flash", "wipe-journal", "wishes")
     lab.labctl_json("power", "on", "wishes")
     port = open_port("wishes")
     port.read_until(b"cause power on 255\n")
     port.read_until(b"cause reset 127\n")
     port.read_until(b"cause watchdog 63\n")
+    port.write(b"\n")
     wait_until(lambda: not lab.power_state("wishes")["on"], "it let go of its supply")
     lab.labctl_json("power", "on", "wishes")
     port.read_until(b"cause power on 31\nsettled\n")

@@ -74,7 +74,10 @@ class ReplicatedState:
         self.given_up = {board: old for board, old in self.given_up.items() if self._lacks(board, old)}
 
     def settle(self, boards: Iterable[str]) -> None:
-        """They hold what is awaited, though they never said so. Under load, no later heal could see that again."""
+        """Credits these boards with the awaited versions, which equal digests have shown them to hold.
+
+        A later heal under load would otherwise wait for those again, since digests then keep changing.
+        """
         for versions in map(self.versions.__getitem__, boards):
             versions |= {key: new for key, new in self.awaited.items() if key not in versions or versions[key] < new}
 
