@@ -38,6 +38,7 @@ def run_and_compare(campaign, rig, folder):
 
 
 @pytest.mark.long
+@pytest.mark.schedule_only
 def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
     with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, instant=False, bare=True, heap="esp32"):
         rig = set_up_as_in_tutorial(tmp_path)
@@ -71,6 +72,7 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.schedule_only
 def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(tmp_path, monkeypatch):
     switch_off, switched_off_ns = BenchPower.off, []
 
