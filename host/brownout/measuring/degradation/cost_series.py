@@ -16,7 +16,8 @@ from .cost_table import BYTES, COUNT, ITEMS, PROGRAMS, READINGS, REQUESTS, SECON
 TIMES, SIZES = (LATENCY, SPREAD), (JOURNAL, MEMORY)
 SECONDS_PER_UNIT = {MESSAGES: 1, TRAFFIC: 1, SUSPICIONS: 60, ERASES: 3600}  # for each rate
 MIN_EXPECTED_COUNT = 1.5  # a bin in which fewer erases are due is joined with the next
-MIN_TAIL_COUNT = 8  # so is one with fewer times, for their slow tail
+MIN_EXPECTED_PROGRAMS = 8  # so is one with fewer writes, where those stand in for the erases
+MIN_TAIL_COUNT = 8  # and one with fewer times, for their slow tail
 
 
 class Point(NamedTuple):
@@ -60,12 +61,8 @@ class CostSeries:
         expected_count = self._load.expect(contents)
         return mean_rate * contents[COUNT] / expected_count if expected_count else 0.0
 
-    def list_rankings(self) -> list[list[float]]:
-        """The value of each point, and for erases also its writes, which show the same rise with far less noise."""
-        rankings = [[self.measure([point]) for point in self.points]]
-        if self.key.figure == ERASES and self._whole[COUNT]:
-            rankings.append([point.contents[PROGRAMS] / self._load.expect(point.contents) for point in self.points])
-        return [values for values in rankings if len(set(values)) > 1]
+    def list_values(self) -> list[float]:
+        return [self.measure([point]) for point in self.points]
 
     def list_stretch_values(self, stretch_s: float) -> list[float]:
         """The figure in each stretch of that length that has one.
@@ -81,7 +78,10 @@ class CostSeries:
     def _is_sparse(self, points: Sequence[Point]) -> bool:
         if self.key.is_tail:
             return sum(sum(point.contents.values()) for point in points) < MIN_TAIL_COUNT
-        return sum(self._load.expect(point.contents) for point in points) < MIN_EXPECTED_COUNT
+        expected_count = sum(self._load.expect(point.contents) for point in points)
+        if self.key.detail == PROGRAMS:
+            return expected_count * self._whole[PROGRAMS] / self._whole[COUNT] < MIN_EXPECTED_PROGRAMS
+        return expected_count < MIN_EXPECTED_COUNT
 
     def _join_sparse_points(self) -> list[Point]:
         groups: list[list[Point]] = [[]]
@@ -121,7 +121,20 @@ def list_cost_series(table: CostTable) -> list[CostSeries]:
         all_series.append(CostSeries(key, axis, points))
         if key.figure in TIMES and not key.board:
             all_series.append(CostSeries(key._replace(is_tail=True), axis, points))
+        if key.figure == ERASES and (estimates := _estimate_erases(points)):
+            all_series.append(CostSeries(key._replace(detail=PROGRAMS), axis, estimates))
     return all_series
+
+
+def _estimate_erases(points: Sequence[Point]) -> list[Point]:
+    """Shares the erases out by the writes that lead to them. A few minutes have too few erases to show a rise."""
+    whole = join_bins(point.contents for point in points)
+    if not whole[COUNT] or not whole.get(PROGRAMS):
+        return []
+    erases_per_program = whole[COUNT] / whole[PROGRAMS]
+    return [
+        Point(point.at_s, {**point.contents, COUNT: point.contents[PROGRAMS] * erases_per_program}) for point in points
+    ]
 
 
 def _find_percentile(counts_by_value: Bin, share: float) -> float:

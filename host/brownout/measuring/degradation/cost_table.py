@@ -52,7 +52,8 @@ ITEM_SIZES = {"entry": 0.4, "client": 0.3, "key": 1.0}  # as shares of the room 
 class SeriesKey(NamedTuple):
     """Names the values of one figure.
 
-    detail: LOG, GOSSIP or an operation for a latency, and WRITTEN, RECEIVED or OWN for a spread. No board means all.
+    detail: LOG, GOSSIP or an operation for a latency, and WRITTEN, RECEIVED or OWN for a spread.
+        PROGRAMS marks erases that are estimated from the writes. No board means all.
     is_tail: the values are the 90th percentiles of a time, and not its medians.
     """
 
@@ -62,12 +63,22 @@ class SeriesKey(NamedTuple):
     is_tail: bool = False
 
 
+class Load(NamedTuple):
+    """Counts the requests that cause work on all boards, and those of them that the boards write to their flash."""
+
+    requests: int = 0
+    writes: int = 0
+
+    def since(self, earlier: Load) -> Load:
+        return Load(self.requests - earlier.requests, self.writes - earlier.writes)
+
+
 class Spending(NamedTuple):
     """What one board has spent in the campaign. A size of 0 is unknown."""
 
     latest: CostReading
     first_ns: int
-    request_count: int  # how many requests the run had made by its latest reading
+    load: Load  # of the whole run, until its latest reading
     erases: int = 0
     most_journal_bytes: int = 0
     most_memory_bytes: int = 0
@@ -87,7 +98,7 @@ class CostTable:
     bins: Mapping[BinKey, Bin] = field(default_factory=dict)
     spending: Mapping[str, Spending] = field(default_factory=dict)
     used_items: frozenset[Item] = frozenset()
-    request_count: int = 0
+    load: Load = Load()
 
 
 def list_bin_edges_s(duration_s: float) -> list[float]:
@@ -141,9 +152,10 @@ class _PieceGatherer:
         self._earlier_item_counts = Counter(kind for kind, _name in earlier.used_items)
         self._spending = dict(earlier.spending)
 
-        # These requests cause work on all boards. One board alone answers a read of the gossip store.
-        costly = [*run.waits[LOG].requests, *(request for request in run.waits[GOSSIP].requests if request.is_write)]
-        self._request_times_ns = sorted(request.planned_ns for request in costly)
+        # One board alone answers a read of the gossip store, so that is no load.
+        updates_ns = [request.planned_ns for request in run.waits[GOSSIP].requests if request.is_write]
+        self._request_times_ns = sorted([*updates_ns, *(request.planned_ns for request in run.waits[LOG].requests)])
+        self._write_times_ns = sorted([*updates_ns, *_list_entry_times_ns(run)])
 
     def gather(self) -> CostTable:
         self._add_latencies()
@@ -157,19 +169,20 @@ class _PieceGatherer:
         bins = dict(self._earlier.bins)
         for key, own_bin in self._bins.items():
             bins[key] = join_bins([own_bin, bins.get(key, {})])
-        request_count = self._count_requests_until(self._run.piece.until_ns)
+        load = self._count_load_until(self._run.piece.until_ns)
         used_items = self._earlier.used_items.union(self._new_items)
-        return CostTable(self._earlier.edges_s, bins, self._spending, used_items, request_count)
+        return CostTable(self._earlier.edges_s, bins, self._spending, used_items, load)
 
     def _is_calm(self, from_ns: int, until_ns: int) -> bool:
         index = bisect_right(self._calm_spans, from_ns, key=lambda span: span[0]) - 1
         return index >= 0 and until_ns <= self._calm_spans[index][1]
 
-    def _count_requests_until(self, at_ns: int) -> int:
-        times_ns = self._request_times_ns
-        return (
-            self._earlier.request_count + bisect_left(times_ns, at_ns) - bisect_left(times_ns, self._run.piece.from_ns)
-        )
+    def _count_load_until(self, at_ns: int) -> Load:
+        def count_in_piece(times_ns: list[int]) -> int:
+            return bisect_left(times_ns, at_ns) - bisect_left(times_ns, self._run.piece.from_ns)
+
+        requests, writes = self._earlier.load
+        return Load(requests + count_in_piece(self._request_times_ns), writes + count_in_piece(self._write_times_ns))
 
     def _add(self, series: SeriesKey, at_ns: int, uptime_s: float | None, counts: Mapping[Any, float]) -> None:
         for axis, place_s in ((TIME, self._run.since_s(at_ns)), (UPTIME, uptime_s)):
@@ -233,14 +246,14 @@ class _PieceGatherer:
         return sorted((reading for reading in readings if reading.at_ns <= run.healed_ns), key=lambda one: one.at_ns)
 
     def _add_reading(self, reading: CostReading) -> None:
-        request_count = self._count_requests_until(reading.at_ns)
+        load = self._count_load_until(reading.at_ns)
         before = self._spending.get(reading.board)
         if before is None or reading.at_ns <= self._run.zero_ns:  # the campaign counts from here
-            before = Spending(reading, reading.at_ns, request_count)
+            before = Spending(reading, reading.at_ns, load)
         elif reading.at_ns <= before.latest.at_ns:  # a later report has overtaken it
             return
         elif reading.boot == before.latest.boot:
-            self._add_rates(before.latest, reading, request_count - before.request_count)
+            self._add_rates(before.latest, reading, load.since(before.load))
         self._add_sizes(reading)
 
         # A board's counters begin at zero with each boot.
@@ -248,42 +261,42 @@ class _PieceGatherer:
         self._spending[reading.board] = Spending(
             reading,
             before.first_ns,
-            request_count,
+            load,
             erases=before.erases + max(0, reading.erases - earlier_erases),
             most_journal_bytes=max(before.most_journal_bytes, reading.journal_bytes),
             most_memory_bytes=max(before.most_memory_bytes, reading.memory_bytes),
             least_free_bytes=min(filter(None, (before.least_free_bytes, reading.free_memory_bytes)), default=0),
         )
 
-    def _add_rates(self, earlier: CostReading, later: CostReading, request_count: int) -> None:
+    def _add_rates(self, earlier: CostReading, later: CostReading, load: Load) -> None:
         """Erases count during faults too: they are rare, and a board puts them off until it is idle."""
         middle_ns, uptime_s = (earlier.at_ns + later.at_ns) // 2, (earlier.uptime_ms + later.uptime_ms) / 2000
-        load = {SECONDS: (later.at_ns - earlier.at_ns) / 1e9, REQUESTS: request_count}
+        work = {SECONDS: (later.at_ns - earlier.at_ns) / 1e9, REQUESTS: load.requests}
 
         # A board that reopens its journal counts anew, and one that is cut off has little to write.
         if later.erases >= earlier.erases and not self._was_mostly_cut_off(later.board, earlier.at_ns, later.at_ns):
-            erases = {COUNT: later.erases - earlier.erases, PROGRAMS: max(0, later.programs - earlier.programs), **load}
-            self._add(SeriesKey(ERASES, later.board), middle_ns, uptime_s, erases)
+            erases = {COUNT: later.erases - earlier.erases, PROGRAMS: max(0, later.programs - earlier.programs)}
+            self._add(SeriesKey(ERASES, later.board), middle_ns, uptime_s, {**work, **erases, REQUESTS: load.writes})
         if later.sent < earlier.sent or not self._is_calm(earlier.at_ns, later.at_ns):
             return
-        self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **load})
+        self._add(SeriesKey(MESSAGES, later.board), middle_ns, uptime_s, {COUNT: later.sent - earlier.sent, **work})
         if later.sent_bytes:
-            traffic = {COUNT: later.sent_bytes - earlier.sent_bytes, **load}
+            traffic = {COUNT: later.sent_bytes - earlier.sent_bytes, **work}
             self._add(SeriesKey(TRAFFIC, later.board), middle_ns, uptime_s, traffic)
 
         # False suspicions belong to all boards, so they are counted between the readings of only one.
         if later.board == self._run.boards[0] and (views := self._run.views) is not None:
             first, last = (bisect_left(views.false_suspicions, (one.at_ns,)) for one in (earlier, later))
             count = sum(not suspicion.is_uncertain for suspicion in views.false_suspicions[first:last])
-            self._add(SeriesKey(SUSPICIONS), middle_ns, None, {COUNT: count, **load})
+            self._add(SeriesKey(SUSPICIONS), middle_ns, None, {COUNT: count, **work})
 
     def _add_tapped_traffic(self) -> None:
         manifest, piece = self._run.history.manifest, self._run.piece
         for until_ns, sent_bytes, board in iter_traffic_readings(manifest, piece.from_ns, piece.until_ns):
             from_ns = until_ns - TRAFFIC_WINDOW_NS
             if self._is_calm(from_ns, until_ns):
-                request_count = self._count_requests_until(until_ns) - self._count_requests_until(from_ns)
-                traffic = {COUNT: sent_bytes, SECONDS: TRAFFIC_WINDOW_NS / 1e9, REQUESTS: request_count}
+                load = self._count_load_until(until_ns).since(self._count_load_until(from_ns))
+                traffic = {COUNT: sent_bytes, SECONDS: TRAFFIC_WINDOW_NS / 1e9, REQUESTS: load.requests}
                 middle_ns = (from_ns + until_ns) // 2
                 self._add(SeriesKey(TRAFFIC, board), middle_ns, self._find_uptime_s(board, middle_ns), traffic)
 
@@ -307,14 +320,18 @@ class _PieceGatherer:
                 self._add(SeriesKey(figure, reading.board), reading.at_ns, reading.uptime_ms / 1000, sums)
 
 
-def _find_new_items(run: Run, used_items: frozenset[Item]) -> dict[Item, int]:
-    """The items that this piece uses for the first time -> when. Each request to the log stands for one entry."""
+def _list_entry_times_ns(run: Run) -> list[int]:
+    """Each request to the log stands for one entry. With the short vote, a read does so only if a board submits it."""
     requests = run.waits[LOG].requests
-    entries_ns = [request.planned_ns for request in requests]
-    if run.manifest.has_short_vote:  # a read gets an entry only if a board submits it
-        entries_ns = [request.planned_ns for request in requests if request.name != "get"]
-        entries_ns += [event.received_ns for event in run.of("submitted") if event.fields["operation"] == schema.GET]
-    uses = [(at_ns, "entry", str(at_ns)) for at_ns in entries_ns]
+    if not run.manifest.has_short_vote:
+        return [request.planned_ns for request in requests]
+    reads_ns = [event.received_ns for event in run.of("submitted") if event.fields["operation"] == schema.GET]
+    return [*reads_ns, *(request.planned_ns for request in requests if request.name != "get")]
+
+
+def _find_new_items(run: Run, used_items: frozenset[Item]) -> dict[Item, int]:
+    """The items that this piece uses for the first time -> when."""
+    uses = [(at_ns, "entry", str(at_ns)) for at_ns in _list_entry_times_ns(run)]
     for operation in run.history.operations:
         uses += [(operation.invoked_ns, "client", str(operation.client)), (operation.invoked_ns, "key", operation.key)]
     counts = Counter(kind for kind, _name in used_items)

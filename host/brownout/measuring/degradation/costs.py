@@ -32,7 +32,17 @@ from ..metrics.metric_table import (
     name_statistic,
 )
 from .cost_series import TIMES, CostSeries, list_cost_series
-from .cost_table import MAX_EVEN_BINS, OWN, TIME, WRITTEN, CostTable, Spending, count_journal_blocks, gather_costs
+from .cost_table import (
+    MAX_EVEN_BINS,
+    OWN,
+    PROGRAMS,
+    TIME,
+    WRITTEN,
+    CostTable,
+    Spending,
+    count_journal_blocks,
+    gather_costs,
+)
 from .decay import Decay, find_decays, find_middle_s
 from .trend import MIN_DURATION_S
 
@@ -112,7 +122,7 @@ def _choose_compared_series(all_series: Sequence[CostSeries]) -> dict[str, CostS
         elif figure == LATENCY and not board and detail not in (LOG, GOSSIP):
             name = f"operation_{detail}_ms"
             compared[name_statistic(name) if is_tail else name] = series
-        elif figure not in TIMES and board:
+        elif figure not in TIMES and board and detail != PROGRAMS:
             rival = compared.setdefault(BOARD_METRICS[figure], series)
             if series.measure(series.points) > rival.measure(rival.points):
                 compared[BOARD_METRICS[figure]] = series
@@ -189,7 +199,7 @@ def _describe_decay(run: Run, table: CostTable, decay: Decay) -> DecayRecord:
     return {
         "figure": figure,
         "board": board or None,
-        "detail": detail or None,
+        "detail": detail if detail and detail != PROGRAMS else None,
         "is_tail": is_tail,
         "against": decay.series.axis,
         "before": round(before, 2),

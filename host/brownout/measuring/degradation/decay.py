@@ -95,26 +95,26 @@ def iter_splits(count: int) -> Iterator[Split]:
             yield Split(beginning, before_count, after_count)
 
 
-def score_shapes(rankings: Sequence[Sequence[float]], beginning: int) -> float:
-    """How clearly one of these series follows one of the shapes with that beginning."""
+def score_shapes(values: Sequence[float], beginning: int) -> float:
+    """How clearly the series follows one of the shapes with that beginning."""
     # A leak that is there from the start may become large only once the stores have filled.
-    count = len(rankings[0])
+    count = len(values)
     shapes = [list(range(count))]
     if beginning:
         shapes.append([max(0, index - beginning + 1) for index in range(count)])
         shapes.append([int(index >= beginning) for index in range(count)])
-    return max(score_association(shape, values, are_in_order=True) for shape in shapes for values in rankings)
+    return max(score_association(shape, values, are_in_order=True) for shape in shapes)
 
 
 def _iter_large_rises(series: CostSeries, min_rise: float) -> Iterator[Decay]:
-    points, rankings = series.points, series.list_rankings()
-    for split in iter_splits(len(points)) if rankings else ():
+    points, values = series.points, series.list_values()
+    for split in iter_splits(len(points)) if len(set(values)) > 1 else ():
         # A size carries its past with it, so only its latest values say where a rise began.
         first = split.before_count - MIN_GROUP_SIZE if series.key.figure in SIZES else 0
         before, after = points[first : split.before_count], points[-split.after_count :]
         if _is_large(series, before, after, min_rise):
             rise_per_s = _measure_late_rise(series, before, points[split.beginning :])
-            yield Decay(series, before, after, score_shapes(rankings, split.beginning), rise_per_s)
+            yield Decay(series, before, after, score_shapes(values, split.beginning), rise_per_s)
 
 
 def _is_large(series: CostSeries, before: Sequence[Point], after: Sequence[Point], min_rise: float) -> bool:

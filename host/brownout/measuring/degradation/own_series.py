@@ -73,7 +73,7 @@ def _iter_large_worsenings(levels: Sequence[Level], better: str) -> Iterator[tup
         before, after = _summarise(levels[: split.before_count]), _summarise(levels[-split.after_count :])
         lower, higher = (after.value, before.value) if better == HIGHER else (before.value, after.value)
         if higher - lower > (MIN_RATIO - 1) * abs(lower):
-            yield score_shapes([values], split.beginning), before, after
+            yield score_shapes(values, split.beginning), before, after
 
 
 def _summarise(levels: Sequence[Level]) -> Level:

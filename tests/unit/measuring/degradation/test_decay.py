@@ -19,11 +19,13 @@ from brownout.labs.traffic_meter import TrafficMeter
 from brownout.measuring.degradation.cost_series import list_cost_series
 from brownout.measuring.degradation.cost_table import (
     COUNT,
+    PROGRAMS,
     REQUESTS,
     SECONDS,
     TIME,
     CostTable,
     SeriesKey,
+    gather_costs,
     list_bin_edges_s,
 )
 from brownout.measuring.degradation.costs import measure_costs
@@ -104,6 +106,30 @@ def test_bytes_have_to_rise_more_than_messages(factor, figures):
         assert bool(find_series_decays(list_cost_series(table), True)) == (figure in figures)
 
 
+@pytest.mark.parametrize(("factor", "is_decay"), [(1, False), (2, True)])
+def test_rise_shows_although_erases_are_rare(factor, is_decay):
+    for seed in range(10):
+        random, bins, total = Random(seed), {}, 0
+        for index in range(96):
+            requests = random.randrange(6)
+            programs = (1 + 2 * requests + random.randrange(2)) * (factor if index > 50 else 1)
+            erases = (total + programs) // 80 - total // 80  # about ten in the whole run
+            total += programs
+            sums = {COUNT: erases, PROGRAMS: programs, SECONDS: 3, REQUESTS: requests}
+            bins[SeriesKey("erases", "b1"), TIME, index] = sums
+        table = CostTable([3.0 * index for index in range(97)], bins)
+        assert bool(find_series_decays(list_cost_series(table), True)) == is_decay
+
+
+@pytest.mark.rest
+def test_reads_of_the_log_are_no_load_on_the_flash():
+    load = "[workload]\nrumours_per_s = 0\nmix = { put = 1, get = 4 }\n"
+    campaign = parse_campaign_text(f'[campaign]\nname = "reads"\nduration_s = 3\nvoters = 3\n{load}')
+    history = simulate_night(plan(campaign, SIM_RIG, 1))
+    put_count = sum(operation.operation == "put" for operation in history.operations)
+    assert gather_costs(Run(history)).load == (len(history.operations), put_count)
+
+
 def test_further_series_of_a_boards_figure_do_not_hide_its_rise():
     for seed in range(20):
         all_series = list_cost_series(draw_message_table(seed, 120, lambda share: 1.6 if share > 0.8 else 1))
@@ -114,13 +140,13 @@ def test_further_series_of_a_boards_figure_do_not_hide_its_rise():
 def test_leak_is_named_with_its_board_its_sizes_and_the_time_until_the_journal_is_full():
     decay = Decay("journal", "b2", False, begins_s=40, doubles_s=70)
     costs = measure_costs(Run(simulate_night(plan_soak(1, 150), decay)))
-    (found,) = costs["decays"]
-    assert (found["figure"], found["board"]) == ("journal", "b2")
+    wear, found = costs["decays"]  # to write the leak wears the flash too
+    assert [(entry["figure"], entry["board"]) for entry in (wear, found)] == [("erases", "b2"), ("journal", "b2")]
 
     # The leak adds 100 bytes a second to a journal of 53,248, which holds about 2,700 of its own.
     assert found["after"] == pytest.approx(2700 + 100 * (found["after_s"] - 40), rel=0.08)
     assert found["limit_in_s"] == pytest.approx((53_248 - 2700) / 100 + 40 - 150, rel=0.15)
-    (remark,) = list_decay_remarks(costs["decays"])
+    (remark,) = list_decay_remarks([found])
     assert re.fullmatch(r"The journal on b2 grew from .* KiB .*; at this rate the journal would be full in .*", remark)
 
 
