@@ -694,29 +694,29 @@ def replace_marked_table(page: str, name: str, new_table: str) -> str:
 
 
 METRICS_INTRODUCTION = """
-These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`, by family. A metric in ms is
-a run's median, unless its row says longest or mean. Less is better, except for free memory and the flash's life. Your
-[protocol](../concepts/convergence.md#your-own-protocol) can have them too, and your check can
-[add others](../guides/studies.md#your-own-metrics).
+These are the columns of a [study](../guides/studies.md) and the rows of `brownout compare`, by family. A metric in ms
+is a run's median, unless its row says longest or mean. Less is better, except for free memory and the flash's life.
+Your [protocol](../concepts/convergence.md#your-own-protocol) can have them too, and your check can [add
+others](../guides/studies.md#your-own-metrics).
 
-`operation_NAME_ms` and `spread_ms` also have percentiles, such as `operation_put_p90_ms` and `spread_p99_ms`; with fewer
-than 100 samples, the 99th is the longest. {means} also have means, such as `spread_mean_ms`.
+`operation_NAME_ms` and `spread_ms` also have percentiles, such as `operation_put_p90_ms` and `spread_p99_ms`; with
+fewer than 100 samples, the 99th is the longest. {means} also have means, such as `spread_mean_ms`.
 
-A fault gives a sample only if it was [measured or cut short](../concepts/convergence.md#what-a-summary-covers). These are
-the medians of one [kind of fault](faults.md): {by_kind}.
+A fault gives a sample only if it was [measured or cut short](../concepts/convergence.md#what-a-summary-covers). These
+are the medians of one [kind of fault](faults.md): {by_kind}.
 """
 NOTES_BY_FAMILY = {
     "spread": """\
-Only running boards count, and for `residue` only those that run at the end. A board that has lost an update by then counts
-as never reached. The `stale` shares count no real reads, but the running boards that still lack a write.
+Only running boards count, and for `residue` only those that run at the end. A board that has lost an update by then
+counts as never reached. The `stale` shares count no real reads, but the running boards that still lack a write.
 """,
     "downtime": """\
 A fault's downtime is its longest stop of the requests to the log, or to the store if the run has no log.
 
-For the vote, the `failover` metrics need a `cut` or `cycle` with `select = "proposer"`. `failover_takeover_ms` begins at
-the cut or the previous decision, whichever came later, and ends at the first decision that needed more than one round. It
-is a lower bound if the board returns before it is replaced. With `first = "hand over"`, both metrics count from that
-request instead of the cut.
+For the vote, the `failover` metrics need a `cut` or `cycle` with `select = "proposer"`. `failover_takeover_ms` begins
+at the cut or the previous decision, whichever came later, and ends at the first decision that needed more than one
+round. It is a lower bound if the board returns before it is replaced. With `first = "hand over"`, both metrics count
+from that request instead of the cut.
 """,
     "latency": """\
 The `write` metrics cover the requests to the log that carry a value, and whose first try went to a board that could
@@ -731,8 +731,8 @@ includes an isolated board's suspicions of the others.
 """,
     "traffic": """\
 Messages and bytes are those between boards, headers included, from the first boot until the final reads, which can be
-longer than `duration_s`. Lost messages count as sent. A broadcast is sent once, but counts for each receiver as received,
-and in `bytes_per_decision`.
+longer than `duration_s`. Lost messages count as sent. A broadcast is sent once, but counts for each receiver as
+received, and in `bytes_per_decision`.
 """,
 }
 

@@ -140,6 +140,7 @@ client, is_listening = link.Client("lamp/set"), True
 while True:
     if is_listening and client.receive():
         is_listening = KEEPS_LISTENING
+        print("lamp set")
     print("brightness 40")
     time.sleep(0.5)
 """

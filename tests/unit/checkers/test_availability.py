@@ -29,6 +29,7 @@ for_s = 2
 @pytest.mark.long
 @pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.schedule_only
 def test_retried_operation_is_no_success_in_a_stored_run(tmp_path, seed):
     (tmp_path / "available.toml").write_text(CAMPAIGN)
     campaign, rig = read_campaign(tmp_path / "available.toml"), load_rig("sim")

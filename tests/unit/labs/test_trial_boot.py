@@ -66,16 +66,21 @@ def test_torn_write_that_would_count_at_the_boot_after_next_is_invalid(monkeypat
     """The board catches up and overwrites the torn records, so only a trial right after its boot can see them."""
     load = "[workload]\nclients = 31\noperations_per_s = 300\nkeys = 16\n"
     delay = '[[fault]]\nkind = "delay"\nselect = "all"\nms = 30\nat_s = 0.1\nfor_s = 0.8\n'
-    cut = '[[fault]]\nkind = "cut_mid_write"\nselect = "all"\noperation = 2\nat_s = 0.5\nfor_s = 0.1\n'
-    campaign = parse_campaign_text(CAMPAIGN.format(["vote"]) + load + delay + cut)
-    assert run_on_sim(campaign).verdict == "valid"
+    cut = '[[fault]]\nkind = "cut_mid_write"\nselect = "all"\noperation = {}\nat_s = 0.5\nfor_s = 0.1\n'
+    # The cut has to hit a later page of a decision. Which write that is depends on the timing of the vote.
+    campaigns = [parse_campaign_text(CAMPAIGN.format(["vote"]) + load + delay + cut.format(nth)) for nth in range(1, 7)]
     walk_records = journal.Journal._walk_records
 
     def walk_past_beginnings(self, sequence):
         return (record for record in walk_records(self, sequence) if record[0] != journal._BEGIN)
 
-    monkeypatch.setattr(journal.Journal, "_walk_records", walk_past_beginnings)
-    assert "would not keep its state through a restart" in find_check(run_on_sim(campaign), "examination")["detail"]
+    def shows_loss(campaign):
+        return "would not keep its state through a restart" in find_check(run_on_sim(campaign), "examination")["detail"]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(journal.Journal, "_walk_records", walk_past_beginnings)
+        campaign = next(filter(shows_loss, campaigns))
+    assert run_on_sim(campaign).verdict == "valid"
 
 
 def test_protocol_that_another_replaces_is_not_tried():

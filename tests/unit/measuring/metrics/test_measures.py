@@ -54,6 +54,7 @@ def test_rumour_curve_and_residue_are_measured(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["split-brain", "breaker"])
+@pytest.mark.schedule_only
 def test_simulated_run_yields_all_measurements(
     tmp_path: Path, name: str, simulated_run: Callable[..., Simulated]
 ) -> None:
