@@ -239,7 +239,8 @@ def test_jig_resets_boards_without_outlets_in_a_run(tmp_path: Path, b1_outlet: s
             '[campaign]\nname = "c"\nvoters = 3\nduration_s = 3\n[[fault]]\nkind = "reset"\nselect = ["b2"]\nat_s = 1\n'
         )
         cli_runner.run_brownout("run", "c.toml", "--rig", "rig.toml", code=0, folder=tmp_path)
-    assert (tmp_path / "resets").read_text().split() == [*([] if b1_outlet else ["b1"]), "b2", "b3", "b2"]
+    at_start, in_faults = [*([] if b1_outlet else ["b1"]), "b2", "b3"], ["b2", "b2"]  # the second in the further round
+    assert (tmp_path / "resets").read_text().split() == at_start + in_faults
 
 
 @pytest.mark.long

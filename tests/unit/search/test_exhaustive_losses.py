@@ -98,7 +98,7 @@ def test_crashes_timeouts_and_losses_add_states() -> None:
 LOCK_BUGS = [
     ("lock-ignored", ("--losses", "4"), "voting", "which had no quorum since"),
     ("votes-sent-once", ("--losses", "2"), "liveness", "it never answers"),
-    ("valid-value-forgotten", ("--losses", "2", "--crashes", "1", "--commands", "2"), "agreement", "b3 decides"),
+    ("valid-value-forgotten", ("--losses", "3", "--crashes", "1"), "agreement", "b3 decides"),
 ]
 LOCK_BUG_PARAMS = [
     pytest.param(*row, id=row[0], marks=pytest.mark.long if row in LOCK_BUGS[2:] else ()) for row in LOCK_BUGS

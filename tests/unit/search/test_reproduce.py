@@ -1,7 +1,6 @@
 """Carrying a simulated failure over to a rig, for bugs that need instants."""
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from brownout import load_rig, plan, read_campaign
@@ -9,12 +8,14 @@ from brownout.checkers import is_check_violated
 from brownout.config.campaign.ineffective import list_ineffective_settings
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.contracts import Support
+from brownout.execution.recording.tap import RecordedSimNode
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.rig_model import RigModel
 from brownout.labs.virtual.switches import describe_rule
 from brownout.on_gateway.links.rule import LinkRule
 from brownout.on_gateway.links.rules import RuleBook
 from brownout.protocols.registry import MESSAGE_IDS
+from brownout.runner import run as run_campaign
 from brownout.search.calibrate import format_saved_delays
 from brownout.search.shrink.failure_oracle import violated_checks
 from brownout.search.shrink.reproduce.model_oracle import ModelOracle
@@ -23,8 +24,9 @@ from brownout.search.shrink.reproduce.rig_times import model_rig
 from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.explicit import FailedRun
 from brownout.subjects.protocols.published_bugs import list_published_bugs, write_protocol
+from brownout_node.core.errors import JournalError
 from patched_firmware import copy_firmware_with_bug, run_with_firmware
-from sim_runner import SIM_RIG, run_on_sim
+from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
 
 VIRTUAL_RIG = load_rig("virtual")
 QUICK_BOARDS = "sim = { boot_ms = 5.0, connect_ms = 10.25, latency_ms = 0.501, switch_ms = 0.0 }\n"
@@ -180,12 +182,22 @@ def test_result_draws_no_warning_after_the_first_step(tmp_path):
     assert warnings[0] and not warnings[1]
 
 
-@pytest.mark.long
-def test_saved_run_repeats_a_find_whose_journal_has_an_unreadable_value(tmp_path):
-    firmware = copy_firmware_with_bug(tmp_path / "firmware", "torn-transaction-accepted")
-    campaign = str(Path(__file__).parents[2] / "mutants" / "campaigns" / "big-batches.toml")
-    for options in (("--seeds", "14-14", "--jobs", "1"), ("--seed", "14")):
-        assert run_with_firmware(firmware, "explore", campaign, *options, folder=tmp_path).returncode == 1
+@pytest.mark.rest
+def test_saved_run_stays_the_same_if_the_recorder_cannot_read_a_journal(tmp_path, monkeypatch):
+    """The recorder reads every value at a boot, also one that the firmware never asks for."""
+    text = '[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\n[[fault]]\nkind = "cycle"\nat_s = 0.3\n'
+    campaign, take_snapshot, boots = parse_campaign_text(text), RecordedSimNode.snapshot, []
+    expected_hash = run_campaign(campaign, SIM_RIG, 1, tmp_path).document["trace_hash"]
+
+    def fail_after_restart(node, *arguments):
+        boots.append(node)
+        if len(boots) > 3:
+            raise JournalError("unreadable")
+        return take_snapshot(node, *arguments)
+
+    monkeypatch.setattr(RecordedSimNode, "snapshot", fail_after_restart)
+    assert run_campaign(campaign, SIM_RIG, 1, tmp_path).document["trace_hash"] == expected_hash
+    assert len(boots) > 3
 
 
 @pytest.mark.parametrize("bug_name", EXACT_FAILURES)
