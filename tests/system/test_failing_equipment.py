@@ -80,12 +80,12 @@ def test_hub_of_slow_bench_fails(tmp_path, action, misbehaviour, allowances, ver
 def fail_once(monkeypatch, owner, name, when):
     sound_call, calls = getattr(owner, name), []
 
-    def call(*arguments):
+    def call(*arguments, **options):
         calls.append(arguments)
         if len(calls) > 1:
-            return sound_call(*arguments)
+            return sound_call(*arguments, **options)
         if when == "after":
-            sound_call(*arguments)
+            sound_call(*arguments, **options)
         raise RigError("no answer", definite=False)
 
     monkeypatch.setattr(owner, name, call)
