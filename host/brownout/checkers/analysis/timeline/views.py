@@ -124,14 +124,16 @@ class Views:
         stopped = outage.applied.boards if kind.power_effect or kind.group in ("storage", "memory") else ()
         from_ns = self._run.fault_records[outage.fault][0].at_ns
         joined_ns = [fault.until_ns for fault in link_faults if kind.power_effect]
-        until_ns = max([self._run.undone_ns(outage), *joined_ns]) + TOGETHER_NS
-        periods = self._timeline.periods_between(from_ns - 1, until_ns)
+        ended_ns = max([self._run.undone_ns(outage), *joined_ns])
+        periods = self._timeline.periods_between(from_ns - 1, ended_ns + TOGETHER_NS)
         departures: list[ViewChange] = []
         returns: list[ViewChange] = []
         for before, after in zip(periods, periods[1:], strict=False):
             for observer in (before.running & after.running) - before.frozen - after.frozen:
                 for subject in before.contacts[observer] ^ after.contacts[observer]:
                     is_back = subject in after.contacts[observer]
+                    if not is_back and after.from_ns > ended_ns:  # the next fault has taken it away
+                        continue
                     has_switched = (subject in before.running) != (subject in after.running)
                     if subject in stopped if has_switched else {(observer, subject), (subject, observer)} & links:
                         duration = self._time_until_right(observer, subject, after.from_ns, is_back)
