@@ -10,7 +10,7 @@ from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from functools import cached_property
-from itertools import chain
+from itertools import chain, pairwise
 from typing import NamedTuple
 
 from brownout_node.core import schema
@@ -128,23 +128,29 @@ class Views:
         periods = self._timeline.periods_between(from_ns - 1, ended_ns + TOGETHER_NS)
         departures: list[ViewChange] = []
         returns: list[ViewChange] = []
-        for before, after in zip(periods, periods[1:], strict=False):
-            for observer in (before.running & after.running) - before.frozen - after.frozen:
-                for subject in before.contacts[observer] ^ after.contacts[observer]:
-                    is_back = subject in after.contacts[observer]
-                    if not is_back and after.from_ns > ended_ns:  # the next fault has taken it away
-                        continue
-                    has_switched = (subject in before.running) != (subject in after.running)
-                    if subject in stopped if has_switched else {(observer, subject), (subject, observer)} & links:
-                        duration = self._time_until_right(observer, subject, after.from_ns, is_back)
-                        if duration is not None:
-                            start = self._date_change(outage, subject, after.from_ns, is_back)
-                            end = self._timeline.report_dates.date(after.from_ns + round(duration.ms * 1e6))
-                            dated = Duration.between(start, end)
-                            duration = duration._replace(ms=dated.ms, error_ms=dated.error_ms)
-                            duration = self._timeline.delays.mark(duration, after.from_ns)
-                            (returns if is_back else departures).append(ViewChange(subject, duration))
+        for before, after in pairwise(periods):
+            for observer, subject, is_back in _iter_changed_contacts(before, after):
+                has_switched = (subject in before.running) != (subject in after.running)
+                is_own = subject in stopped if has_switched else {(observer, subject), (subject, observer)} & links
+                is_next_fault = not is_back and after.from_ns > ended_ns
+                if not is_own or is_next_fault:
+                    continue
+                if change := self._measure_change(outage, observer, subject, after.from_ns, is_back):
+                    (returns if is_back else departures).append(change)
         return departures, returns
+
+    def _measure_change(
+        self, outage: Outage, observer: str, subject: str, at_ns: int, is_back: bool
+    ) -> ViewChange | None:
+        """None if the view was right already."""
+        duration = self._time_until_right(observer, subject, at_ns, is_back)
+        if duration is None:
+            return None
+        start = self._date_change(outage, subject, at_ns, is_back)
+        end = self._timeline.report_dates.date(at_ns + round(duration.ms * 1e6))
+        dated = Duration.between(start, end)
+        duration = duration._replace(ms=dated.ms, error_ms=dated.error_ms)
+        return ViewChange(subject, self._timeline.delays.mark(duration, at_ns))
 
     def _date_change(self, outage: Outage, subject: str, bound_ns: int, is_back: bool) -> Dated:
         """The timeline has each change at the bound that favours the boards. A figure needs the observation itself."""
@@ -173,6 +179,13 @@ class Views:
         return Duration(
             (until_ns - from_ns) / 1e6, until_ns < right_ns, is_uncertain or self.is_blind(from_ns, until_ns)
         )
+
+
+def _iter_changed_contacts(before: Period, after: Period) -> Iterator[tuple[str, str, bool]]:
+    """Yields (observer, subject, whether it is back in reach), for the observers that run in both periods."""
+    for observer in (before.running & after.running) - before.frozen - after.frozen:
+        for subject in before.contacts[observer] ^ after.contacts[observer]:
+            yield observer, subject, subject in after.contacts[observer]
 
 
 def _has_doubtful_links(period: Period) -> bool:
