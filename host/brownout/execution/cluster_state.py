@@ -28,6 +28,7 @@ READY_TIMEOUT_S = 30.0  # from power-on until every board has reported that it i
 DIGEST_PERIOD_MS = 1000  # the default; a campaign may override it
 PROBE_PERIOD_MS = 500  # the default interval between membership probes
 LATE_TICK_MS = 500
+DELIVERY_MS = 2000  # how long an event may take to arrive
 MAX_RECENT_WRITES = 64  # how many of each board's latest writes are remembered
 TRIGGERS = (PROPOSAL_IN_FLIGHT,)
 
@@ -45,6 +46,7 @@ class ClusterState:
     """The boards' current state. `on_events` must get every event exactly once. Thread-safe."""
 
     def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self._changed = clock.condition()
         self._boot_events: dict[str, BoardEvent] = {}
         self._last_events: dict[tuple[str, str], BoardEvent] = {}  # (kind or category, board) -> the last such event
@@ -54,6 +56,7 @@ class ClusterState:
         self._decided_heights: dict[str, int] = {}
         self._digest_events: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> last digest of this boot
         self._change_events: dict[tuple[str, str], BoardEvent] = {}  # (protocol, board) -> last change of this boot
+        self._change_heard_ns: dict[str, int] = {}  # board -> when its last change arrived
         self._custom_digests: dict[str, dict[str, str]] = {}  # user's protocol -> board -> last digest of this boot
         self._converging_protocols: set[str] = set()  # protocols that have reported a digest or a change
         self._recent_writes: dict[str, deque[tuple[str, str | None]]] = {}  # board -> (key, value) of its own writes
@@ -109,6 +112,7 @@ class ClusterState:
             self._custom_digests.setdefault(fields["protocol"], {})[event.board] = fields["digest"]
         elif category == CHANGE:
             self._record_event_if_newer(self._change_events, protocol, event)
+            self._change_heard_ns[event.board] = self._clock.now_ns()
             if event.kind == "written":
                 writes = self._recent_writes.setdefault(event.board, deque(maxlen=MAX_RECENT_WRITES))
                 writes.append((fields["key"], fields["value"]))
@@ -290,12 +294,14 @@ class ClusterState:
         *,
         period_ms: int = DIGEST_PERIOD_MS,
         writes: Iterable[Operation] = (),
+        trusts_silence: bool = False,
     ) -> bool:
         """Waits until these boards report equal digests for each protocol that converges by itself.
 
         A digest that is older than the board's last change does not count.
         period_ms: how often boards report a digest that has changed.
         writes: acknowledged writes to the gossip store, which the boards must have reported first.
+        trusts_silence: whether a board that says nothing for long after a change is taken to have the same digest.
         """
         names, expected_writes = tuple(boards), tuple(writes)
 
@@ -303,7 +309,7 @@ class ClusterState:
             if not all(self._has_reported_write(write) for write in expected_writes):
                 return False
             digest_sets = [
-                {self._current_digest(protocol, board, period_ms) for board in names}
+                {self._current_digest(protocol, board, period_ms, trusts_silence) for board in names}
                 for protocol in self._converging_protocols
             ]
             return all(len(digests) == 1 and None not in digests for digests in digest_sets)
@@ -316,7 +322,7 @@ class ClusterState:
         has_rebooted = boot is not None and boot.received_ns > (write.finished_ns or 0)
         return has_rebooted or (write.key, write.value) in self._recent_writes.get(write.board, ())
 
-    def _current_digest(self, protocol: str, board: str, period_ms: int) -> str | None:
+    def _current_digest(self, protocol: str, board: str, period_ms: int, trusts_silence: bool) -> str | None:
         """Returns the digest of the board's current state, or None if it has not reported one yet.
 
         A change may leave the digest the same, and then none is reported. So the old one counts again a period later.
@@ -327,8 +333,11 @@ class ClusterState:
         newest = self._newest_events[board]
         if change is None or (change.boot, change.sequence) < (digest.boot, digest.sequence):
             return str(digest.fields["digest"])
-        has_settled = newest.boot == change.boot and newest.now_ms > change.now_ms + period_ms + LATE_TICK_MS
-        return str(digest.fields["digest"]) if has_settled else None
+        unchanged_ms: float = newest.now_ms - change.now_ms if newest.boot == change.boot else 0
+        if trusts_silence:
+            silent_ms = (self._clock.now_ns() - self._change_heard_ns[board]) / 1e6
+            unchanged_ms = max(unchanged_ms, silent_ms - DELIVERY_MS)
+        return str(digest.fields["digest"]) if unchanged_ms > period_ms + LATE_TICK_MS else None
 
     def wait_for_account_reports(self, boards: Iterable[str], timeout_s: float) -> bool:
         """Waits until these boards have reported, in their current boots, which accounts they hold."""

@@ -402,9 +402,14 @@ class RunSession(BaseSession):
     def watch_reports(self) -> ReportedAgreement:
         board_ids = {board.name: board.board for board in self.plan.boards}
         height_fields, converging = find_height_fields(vars(self.plan)), self.manifest.get(CONVERGING_KEY, ())
-        agreement = ReportedAgreement(self.testbed.cluster_state, board_ids, height_fields, converging)
+        period_ms = self._digest_period_ms
+        agreement = ReportedAgreement(self.testbed.cluster_state, board_ids, height_fields, converging, period_ms)
         self.testbed.telemetry.subscribe(agreement.on_events, with_earlier=True)
         return agreement
+
+    @property
+    def _digest_period_ms(self) -> int:
+        return int(self.plan.timing.get("digest_period_ms", DIGEST_PERIOD_MS))
 
     def _find_agreement_limit_s(self) -> float:
         """The longest of the deadlines by which the checks want the boards to have caught up."""
@@ -522,7 +527,7 @@ class RunSession(BaseSession):
         self.progress("collecting", 0, 3)
         cluster_state.wait_for_height(self._survivors, cluster_state.decided_height, timeout_s)
         self.progress("collecting", 1, 3)
-        period_ms = int(self.plan.timing.get("digest_period_ms", DIGEST_PERIOD_MS))
+        period_ms = self._digest_period_ms
         self._has_converged = cluster_state.wait_for_equal_digests(
             self._survivors,
             timeout_s + period_ms / 1e3,

@@ -15,7 +15,7 @@ from brownout_node.core import schema
 from ...history import held_versions
 from ...history.held_versions import DIGESTS, LOG, MIRROR, OWN, STORE
 from ...history.types import BoardEvent
-from ..cluster_state import ClusterState
+from ..cluster_state import DIGEST_PERIOD_MS, ClusterState
 
 Versions = dict[Any, Any]  # key -> version
 Lag = dict[str, list[str]]  # state -> the boards that are behind in it
@@ -93,6 +93,7 @@ class ReportedAgreement:
     """The Agreement of boards that report their state. `on_events` must get their events. Thread-safe.
 
     digest_protocols: the users' protocols that promise equal digests.
+    digest_period_ms: how often boards report a digest that has changed.
     """
 
     def __init__(
@@ -101,8 +102,10 @@ class ReportedAgreement:
         board_ids: Mapping[str, int],
         height_fields: held_versions.HeightFields,
         digest_protocols: Collection[str],
+        digest_period_ms: int = DIGEST_PERIOD_MS,
     ) -> None:
         self.connected_ns = 0
+        self._digest_period_ms = digest_period_ms
         self._cluster_state, self._board_ids = cluster_state, board_ids
         self._height_fields, self._digest_protocols = height_fields, digest_protocols
         self._lock = threading.Lock()
@@ -173,13 +176,18 @@ class ReportedAgreement:
             lag = {name: state.list_lagging(awaited_boards) for name, state in self._states.items()}
 
         # A power cut may lose the event of an update, and boards forget deleted keys. Their digests settle that.
-        if (lag[STORE] or lag[MIRROR]) and self._cluster_state.wait_for_equal_digests(awaited_boards, 0.0):
+        if (lag[STORE] or lag[MIRROR]) and self._have_equal_digests(awaited_boards):
             with self._lock:
                 for name in (STORE, MIRROR):
                     self._states[name].settle(lag.pop(name))
         if not lag[OWN]:
             lag[DIGESTS] = self._list_boards_with_odd_digests(awaited_boards)
         return {name: lagging for name, lagging in lag.items() if lagging}
+
+    def _have_equal_digests(self, boards: Collection[str]) -> bool:
+        """In a quiet heal, no later event shows that a change has left a board's digest as it was."""
+        period_ms = self._digest_period_ms
+        return self._cluster_state.wait_for_equal_digests(boards, 0.0, period_ms=period_ms, trusts_silence=True)
 
     def _list_boards_with_odd_digests(self, boards: Collection[str]) -> list[str]:
         """Only boards that hold the same updates are compared, since a state may keep changing by itself."""
