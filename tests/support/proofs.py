@@ -85,10 +85,22 @@ def _early_round(proof, board, height, round, *minority):
     return steps and shows_minority(proof, "precommitted", height, round - 1, None, *minority)
 
 
-@rule(rf"(\w+) prevoted (\w+) at {PLACE}, which no board had proposed there")
-def _unproposed_value(proof, board, value_id, height, round):
-    prevotes = find(proof, board=board, step="prevoted", height=height, round=round, value_id=value_id)
-    return prevotes and not find(proof, step="proposed", value_id=value_id)
+@rule(rf"(\w+) proposed (\w+) at {PLACE} as the value of round 0, where no board can have precommitted it")
+def _unfounded_first_value(proof, board, value_id, height, round):
+    proposals = find(proof, board=board, step="proposed", height=height, round=round, value_id=value_id, valid_round=0)
+    return proposals and not find(proof, step="precommitted", round=0, value_id=value_id)
+
+
+@rule(rf"(\w+) (prevoted|precommitted) (\w+) at {PLACE}, which no board had proposed there")
+def _unproposed_value(proof, board, kind, value_id, height, round):
+    votes = find(proof, board=board, step=kind, height=height, round=round, value_id=value_id)
+    return votes and not find(proof, step="proposed", value_id=value_id)
+
+
+@rule(r"(\w+) (\w+) (\w+) at height (\d+), round 0, which also had (\w+)")
+def _second_first_value(proof, board, kind, value_id, height, first_id):
+    seconds = find(proof, board=board, step=kind, height=height, round=0, value_id=value_id)
+    return value_id != first_id and seconds and find(proof, height=height, round=0, value_id=first_id)
 
 
 @rule(r"(\w+) adopted (\w+) at height (\d+), which no board had decided")

@@ -134,7 +134,8 @@ def test_own_protocol_by_hand(shell):
     output = shell.run("request", "b1", "set_schedule", "s", "06:00", "--campaign", str(PUMPS), "--json").stdout
     assert json.loads(output) == {"b1": {"status": "ok", "value": "06:00"}}
     shell.run("power", "off", "b2")
-    assert "no answer" in shell.run("request", "b2", "set_schedule", "s", "--campaign", str(PUMPS), code=3).stdout
+    output = shell.run("request", "b2", "set_schedule", "s", "07:00", "--campaign", str(PUMPS), code=3).stdout
+    assert "no answer" in output
 
 
 @pytest.mark.long

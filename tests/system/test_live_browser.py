@@ -99,7 +99,8 @@ def test_page_shows_only_panels_of_its_protocols(
         headers = browser.evaluate("[...document.querySelectorAll('#votes th')].map((th) => th.textContent)")
         votes = ["Vote 1", "Vote 2", "Vote 3", "Vote 4"]
         assert headers == ["Height", "Round", "Proposer", "Value", *votes, "Decided", "Took"]
-        assert browser.evaluate("document.querySelector('#votes tbody tr').querySelectorAll('i.on').length") >= 4 * 3
+        # The newest height may have been under way when the run ended.
+        assert browser.evaluate("document.querySelectorAll('#votes tbody tr:nth-child(2) i.on').length") >= 4 * 3
         assert {"f-height", "f-rate", "p-decisions"} <= set(browser.evaluate(visible_panels_js))
         assert not {"f-digests", "p-digests"} & set(browser.evaluate(visible_panels_js))
         assert browser.evaluate("document.querySelector('#no-votes').hidden")
@@ -176,7 +177,7 @@ def test_past_runs_reports_and_comparison_open(browser: Browser, tmp_path: Path)
         browser.wait_until("location.pathname === '/compare' && document.querySelector('#metrics') !== null")
         metrics_text = browser.evaluate("document.querySelector('#metrics').innerText")
         assert "baseline" in metrics_text and "candidate" in metrics_text
-        sides_text = browser.evaluate("document.querySelector('#sides').innerText")
+        sides_text = browser.evaluate("document.querySelector('#changes').innerText")
         assert "100" in sides_text and "200" in sides_text
         assert browser.evaluate("document.querySelectorAll('#metrics tbody tr').length") > 5
         browser.wait_until("document.querySelector('figure .wide > svg').getBBox().width > 500")

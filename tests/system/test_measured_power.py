@@ -114,10 +114,10 @@ def test_ppk2_campaign_reports_energy(desk_shell: CliSession) -> None:
     assert verdict["verdict"] == "valid", verdict
     (folder,) = (desk_shell.home / "runs").iterdir()
     faults = fault_records(desk_shell.home / "runs")
-    (proof,) = [fault["evidence"]["b1"] for fault in faults if fault["kind"] == "cut" and fault["stage"] == "proven"]
-    assert (proof["switch"], proof["silent"]) == ("off", True)
-    (proof,) = [fault["evidence"]["b2"] for fault in faults if fault["kind"] == "sag" and fault["stage"] == "proven"]
-    assert proof["volts"] == 2.4 and 0 < proof["amperes"] < 0.2
+    proofs = {fault["id"]: fault["evidence"] for fault in faults if fault["stage"] == "proven"}
+    cut, sag = proofs["f01"]["b1"], proofs["f02"]["b2"]
+    assert (cut["switch"], cut["silent"]) == ("off", True)
+    assert sag["volts"] == 2.4 and 0 < sag["amperes"] < 0.2
     energy_rows = json.loads(desk_shell.run("report", str(folder), "--format", "json").stdout)["analysis"]["energy"]
     assert [row["board"] for row in energy_rows] == list(BOARDS)
     for row in energy_rows:

@@ -313,7 +313,7 @@ def test_picture_of_the_bug_opens_the_report(
 @pytest.mark.long
 def test_long_run_is_told_by_the_time_of_day(browser: Browser, tmp_path: Path) -> None:
     nights.write_buggy_firmware(tmp_path / "bug", nights.LATE_BUG)
-    campaign = nights.CAMPAIGN.replace("3900", "620").replace("3660", "540").replace("voters = 5", "voters = 4")
+    campaign = nights.CAMPAIGN.replace("3900", "620").replace("3660", "500").replace("voters = 5", "voters = 4")
     (tmp_path / "c.toml").write_text(campaign.replace("[13.0, 18.0]", "[40.0, 50.0]"))
     run_with_firmware(None, "run", "c.toml", "--rig", "sim", "--seed", "3", "--firmware", "bug", folder=tmp_path)
     browser.open((max((tmp_path / "runs").iterdir()) / "report.html").as_uri())

@@ -43,7 +43,7 @@ for_s = [2.0, 12.0]
 kind = "cut"
 select = ["b4"]
 at_s = 3660
-for_s = 45
+for_s = 90
 """
 REPLAY_SCRIPT = """
 import sys
