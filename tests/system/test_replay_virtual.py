@@ -60,7 +60,7 @@ def test_replay_finds_bit_flip_on_one_board(tmp_path: Path, root: Path, capsys: 
     for boot in replay["boots"]:
         assert boot["why"] is None and boot["replayed"] == boot["steps"] > 20
     assert {boot["board"] for boot in replay["boots"]} == {"b1", "b2", "b3"}
-    assert [boot["boot"] for boot in replay["boots"] if boot["board"] == "b1"] == [1, 2]
+    assert [boot["boot"] for boot in replay["boots"] if boot["board"] == "b1"] == [1, 2, 3]  # with the further round
     assert {difference["board"] for difference in replay["differences"]} == {"b2"}
     first_difference = replay["differences"][0]
     assert first_difference["what"] in ("the state of gossip", "what it received, stored and sent") or first_difference[
@@ -90,6 +90,6 @@ def test_boot_after_a_lost_piece_is_replayed(tmp_path, capsys):
         load_campaign(str(tmp_path / "c.toml")), load_rig("virtual"), 1, tmp_path, firmware=firmware
     ).folder
     assert main(["replay", str(folder), "--own-firmware", "--json"]) == 3
-    first, second = (boot for boot in json.loads(capsys.readouterr().out)["boots"] if boot["board"] == "b1")
+    first, second, *_ = (boot for boot in json.loads(capsys.readouterr().out)["boots"] if boot["board"] == "b1")
     assert first["why"].startswith("pieces of its recording are missing")
     assert second["why"] is None and second["replayed"] == second["steps"] > 20

@@ -88,7 +88,7 @@ def test_run_outlives_four_deaths_of_its_host(bench, tmp_path, seed):
             if random.random() < 0.5:
                 night.lose_unsynced_ends(random)
         document = assert_sound(night.start(), break_count=3)
-    assert document["judged"]["of_faults"] == 8
+    assert document["judged"]["of_faults"] == 8 + 2  # the further round adds one of each kind
     boots = RunReplay(read_recording(night.folder)).run()
     assert not any(boot.difference for boot in boots)
     last_boots = {boot.board: boot for boot in boots}.values()  # no break has ended these
@@ -125,7 +125,7 @@ def test_run_outlives_a_power_cut_and_a_new_address(bench, tmp_path):
         document = night.wait_for_verdict()
     assert document["verdict"] != "invalid" and list_doubts(document).keys() <= {"faults"}, night.output
     assert sum("resumed" in mishap["text"] for mishap in document["mishaps"]) == 1 < len(document["mishaps"])
-    assert document["judged"]["of_faults"] == 4 and "not healed" not in night.output, night.output
+    assert document["judged"]["of_faults"] == 4 + 1 and "not healed" not in night.output, night.output
 
 
 def measure_resume(night):
