@@ -14,13 +14,13 @@ from mutations import hunt_in_copy, protocol_files
 from patched_firmware import copy_and_patch_firmware
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 
-STALE_STAKE = 'return 0, "10 " + self.values[key][1].partition(" ")[2]\n        if operation != schema.GET and'
+STALE_STAKE = '"10 " + row[1].partition(" ")[2] if command[3][:-1] == "stake/" else row and row[1],'
 SURVIVORS = {
     "polls-not-in-a-row": ("sampling", "decision.row = 0", "pass"),
     "divided-for-ever": ("sampling", "self._prefer_commonest(key, decision)", "pass"),
     "assigned-twice": ("mirror", "reply[1] == request:", "reply[1] == request and operation == INCREMENT:"),
     "members-cut-short": ("mirror", "encode()) > 64", "encode()) <= 64"),
-    "stale-stake": ("stake", "if operation != schema.GET and", f'if key[:-1] == "stake/": {STALE_STAKE}'),
+    "stale-stake": ("reads", "row and row[1],", STALE_STAKE),
     "own-block-not-adopted": ("work", "self._adopt_branch(block_id, self.node.board)", "pass"),
     "posted-twice": ("work", "post[4] = True\n                return", "pass"),
     "sound-backup-refused": ("recovery", "[:8] != checksum", "[:8] == checksum"),
@@ -41,7 +41,8 @@ SURVIVORS = {
 @pytest.mark.parametrize("name", SURVIVORS)
 def test_former_survivor_is_caught(name: str, tmp_path: Path) -> None:
     module, old, new = SURVIVORS[name]
-    campaigns = next(campaigns for file, campaigns in protocol_files() if file.stem == module)
+    protocol = "stake" if name == "stale-stake" else module  # it shares its reads with `vote`
+    campaigns = next(campaigns for file, campaigns in protocol_files() if file.stem == protocol)
     firmware = copy_and_patch_firmware(tmp_path / "firmware", f"core/{module}.py", old, new)
     assert hunt_in_copy(firmware, campaigns, 20).startswith(("campaign", "explore"))
 

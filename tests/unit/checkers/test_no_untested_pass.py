@@ -88,6 +88,14 @@ def test_deletions_say_whether_they_were_tested(addition):
 
 
 @pytest.mark.rest
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 11))])
+def test_deletions_are_tested_beside_the_keys_of_heals(seed):
+    """With those, the clients' keys take three quarters of this campaign's store."""
+    check = find_check(simulate(plan(load_campaign("gossip"), SIM_RIG, seed), SIM_RIG), "deletions")
+    assert (check["verdict"], check["tested"]) == ("valid", True)
+
+
+@pytest.mark.rest
 def test_deletions_are_not_tested_after_a_loss_that_nobody_planned():
     history = simulate_small_store(LOSS).history
     examination = history.manifest["examination"] | {"deletions": ""}

@@ -163,7 +163,9 @@ class GossipModel(ProtocolModel):
         if not self._may_be_full(len(keys) + len(self.cluster.boards) + len(LONGEST_KEYS)):
             examiner.run(map(self._reach_limits, pick_limit_board(examiner, boards)))
         is_small = self.cluster.settings["store_keys"] <= MAX_CHEAP_KEYS
-        if (is_small or examiner.is_night) and has_room and not examiner.is_brief and examiner.sync_lap_s is not None:
+        # One board tests deletions, and the keys of the others are deleted by then. So two free places are enough.
+        can_reuse_room = not self._may_be_full(len(keys) + 1) and not examiner.is_brief
+        if (is_small or examiner.is_night) and can_reuse_room and examiner.sync_lap_s is not None:
             examiner.run([self._reuse_room(boards[examiner.seed % len(boards)], examiner.sync_lap_s)])
         for board in pick_filling_board(examiner, self.cluster.boards, is_costly=not is_small):
             self._overfill_store(examiner, board, len(keys) + len(boards) + len(LONGEST_KEYS))
