@@ -101,7 +101,8 @@ def assert_crash_is_reported(verdict_json: dict[str, Any]) -> None:
     assert re.search(r'/gossip\.\w+", line \d+\nIndexError: planted$', crashes_check["evidence"][0]["trace"])
 
 
-def assert_power_losses_are_reported(verdict_json: dict[str, Any], slowdown: float = 1.0) -> None:
+def assert_power_losses_are_reported(verdict_json: dict[str, Any], slowdown: float = 1.0, cut_count: int = 1) -> None:
+    """cut_count: how many cuts of b2 took the power of the others too."""
     faults_check = next(check for check in verdict_json["checks"] if check["name"] == "faults")
     assert faults_check["verdict"] == "unknown", faults_check
     assert faults_check["detail"].startswith("fault f01 (cut) does not count as proven, since others lost power too: ")
@@ -109,7 +110,7 @@ def assert_power_losses_are_reported(verdict_json: dict[str, Any], slowdown: flo
     power_losses = [
         anomaly for anomaly in verdict_json["metrics"]["anomalies"]["found"] if anomaly["kind"] == "loss of power"
     ]
-    assert sorted(anomaly["board"] for anomaly in power_losses) == ["b1", "b3", "b3"], power_losses
+    assert sorted(anomaly["board"] for anomaly in power_losses) == sorted(["b3", *["b1", "b3"] * cut_count]), power_losses
     times_match = re.fullmatch(r"lost power, last heard at (.*) s, started again at (.*) s", power_losses[0]["detail"])
     assert times_match is not None, power_losses
     assert float(times_match[1]) > (UNPLUG_AT_S - 1) * slowdown, "boards tell of votes and rumours all the time"

@@ -76,7 +76,8 @@ def run_behind_script(home, script, *options, **settings):
 def test_each_boot_is_a_fresh_machine(tmp_path):
     logs = run_behind_script(tmp_path, LOOK_AROUND, faults=[BLACKOUT.replace("1.5", "0.2")], boards=2)
     for board, log in logs.items():
-        assert log.count(f"name {board}, folder [], shm [], segments 0\nlookups ended with 2\n10.99.0.2 ") == 2, log
+        # The third boot is that of the further round.
+        assert log.count(f"name {board}, folder [], shm [], segments 0\nlookups ended with 2\n10.99.0.2 ") == 3, log
     assert (
         not Path("/dev/shm/brownout-test-segment").exists() and " 12345 " not in Path("/proc/sysvipc/shm").read_text()
     )
@@ -154,7 +155,9 @@ def test_keepalived_has_two_masters_in_a_split(tmp_path):
     split = '{ kind = "split", groups = [["b1", "b3"], ["b2"]], at_s = 3, for_s = 3 }'
     logs = run_behind_script(tmp_path, KEEPALIVED, faults=[split], duration_s=7)
     states = {board: re.findall(r"Entering (BACKUP|MASTER) STATE", log) for board, log in logs.items()}
-    assert states == {"b1": ["BACKUP", "MASTER"], "b2": ["BACKUP", "MASTER", "BACKUP"], "b3": ["BACKUP"]}
+    assert (states["b1"], states["b3"]) == (["BACKUP", "MASTER"], ["BACKUP"])
+    # The further round's split may be too short for b2 to take over again.
+    assert states["b2"] in (["BACKUP", *["MASTER", "BACKUP"] * count] for count in (1, 2))
 
 
 @pytest.mark.long

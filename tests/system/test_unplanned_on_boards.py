@@ -68,4 +68,4 @@ def test_unplanned_failures_are_reported_on_bench(tmp_path: Path) -> None:
             campaign, rig, 1, tmp_path / "runs", firmware=crashing_firmware, progress=schedule, force=True
         ).document
         assert_crash_is_reported(verdict)
-        assert_power_losses_are_reported(verdict)
+        assert_power_losses_are_reported(verdict, cut_count=2)  # the hub is still ganged in the further round

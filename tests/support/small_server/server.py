@@ -124,6 +124,8 @@ for line in log:
     with suppress(ValueError):  # a cut may have torn it
         apply(*json.loads(line))
 print(file=log, flush=True)
+if "no_fsync" not in OPTIONS:
+    os.fsync(log.fileno())
 if NAME != OWNER and "reads" in OPTIONS:
     with suppress(OSError):
         renew_copy(ask_owner("get", "")[1])

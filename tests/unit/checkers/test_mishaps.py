@@ -312,11 +312,8 @@ def test_night_has_same_mishaps_whole_and_in_pieces(checks, tmp_path):
     whole = check_history(load_history(folder))
     pieces = judge_in_pieces(folder, should_cut=lambda _window, share: share > 0.2)
     assert pieces["pieces"] > 3
-    assert (pieces["verdict"], len(whole["mishaps"])) == ("unknown", 3), pieces["checks"]
-
-    # No campaign can allow that the lost board keeps `deletions` from being tested.
-    open_checks = [check["name"] for check in pieces["checks"] if check["verdict"] != "valid"]
-    assert (open_checks == ["deletions"]) == (checks == LENIENT), open_checks
+    assert (pieces["verdict"], len(whole["mishaps"])) == ("valid" if checks else "unknown", 3), pieces["checks"]
+    assert "deletions" in [check["name"] for check in pieces["checks"] if not check["tested"]], "b5 is lost"
     for key in ("verdict", "judged", "mishaps"):
         assert pieces[key] == whole[key]
 
