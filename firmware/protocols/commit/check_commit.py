@@ -411,6 +411,8 @@ def _check_blocked_shards(run: Run, forgetful_boards: list[str], findings: Findi
 
 
 def _report_still_in_doubt(run: Run, board: str, event: BoardEvent, findings: Findings) -> None:
+    if run.option("commit", "non_blocking") and run.lacks_quorum:
+        return  # the log decides the outcome, and has rightly stopped
     since_ns = max(event.received_ns, run.healed_ns)
     detail = f"{board} is still in doubt about transaction {event.fields['number']} at the end"
     if run.finished and run.seen_ns(since_ns, run.ended_ns) >= run.converge_ns:

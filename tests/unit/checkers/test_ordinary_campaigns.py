@@ -80,6 +80,21 @@ def test_lost_stake_stops_the_log_and_breaks_nothing_else() -> None:
     assert all(says_only_that_the_log_stopped(check) for check in run.found if check.verdict == "invalid")
 
 
+@pytest.mark.rest
+@pytest.mark.parametrize("seed", range(1, 4))
+def test_transfers_may_stay_in_doubt_if_the_log_that_decides_them_has_lost_its_quorum(seed: int) -> None:
+    text = """
+        campaign = { name = "stopped", duration_s = 3, voters = 3, learners = 3, protocols = ["vote", "commit"] }
+        workload = { operations_per_s = 30, mix = { transfer = 1 } }
+        protocol.commit.non_blocking = 1
+        fault = [{ kind = "isolate", select = ["b2", "b3"], at_s = 0.5, jitter_s = 0.3, for_good = true }]
+    """
+    (check,) = (
+        check for check in run_on_sim(parse_campaign_text(text), seed, traced=False).found if check.name == "commit"
+    )
+    assert check.verdict == "valid" and check.metrics["blocked_longest_ms"] > 5000, check
+
+
 @pytest.mark.long
 def test_sample_of_ordinary_campaigns_is_valid() -> None:
     assert find_unknown_seeds(range(1, 16)) == []
