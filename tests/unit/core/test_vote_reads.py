@@ -134,7 +134,9 @@ def test_no_read_misses_a_height_that_was_decided_before_it_began(seed):
     ask()
     cluster.run(500)
     cluster.run_random_faults(6000, may_wipe=lambda board: board == 1)
-    writes = {event.fields["height"]: event.fields["value"] for event in cluster.find_events("applied", operation=PUT)}
+    # The last write of a height counts. A board that lost power may have reported only the first ones.
+    applied = cluster.find_events("applied", operation=PUT)
+    writes = dict(list(dict.fromkeys((event.fields["height"], event.fields["value"]) for event in applied)))
     logged = {(event.fields["client"], event.fields["request"]) for event in cluster.find_events("submitted")}
     unlogged = [
         reply for request in heights_before.keys() - logged for reply in cluster.replies_to(request) if not reply.status
