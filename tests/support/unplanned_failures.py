@@ -110,7 +110,8 @@ def assert_power_losses_are_reported(verdict_json: dict[str, Any], slowdown: flo
     power_losses = [
         anomaly for anomaly in verdict_json["metrics"]["anomalies"]["found"] if anomaly["kind"] == "loss of power"
     ]
-    assert sorted(anomaly["board"] for anomaly in power_losses) == sorted(["b3", *["b1", "b3"] * cut_count]), power_losses
+    boards = sorted(anomaly["board"] for anomaly in power_losses)
+    assert boards == sorted(["b3", *["b1", "b3"] * cut_count]), power_losses
     times_match = re.fullmatch(r"lost power, last heard at (.*) s, started again at (.*) s", power_losses[0]["detail"])
     assert times_match is not None, power_losses
     assert float(times_match[1]) > (UNPLUG_AT_S - 1) * slowdown, "boards tell of votes and rumours all the time"
