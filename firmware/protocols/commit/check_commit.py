@@ -86,7 +86,7 @@ def check(run: Run) -> Check:
             money_text = f"the money cannot be counted without {', '.join(sorted(run.lost_boards))}"
         else:
             _check_money_is_conserved(run, findings)
-    _check_blocked_shards(run, [*wiped_boards, *run.lost_boards], findings)
+    _check_blocked_shards(run, transactions, [*wiped_boards, *run.lost_boards], findings)
     committed_count = sum(transfer.is_committed for transfer in transfers.values())
     findings.metrics["transfers_committed"] = committed_count
     findings.metrics["transactions_aborted"] = sum(
@@ -384,7 +384,9 @@ def _ends_in_doubt(shard_event: BoardEvent, later_events: Iterable[BoardEvent]) 
     return bool(prepared or shard_event.fields["prepared"])
 
 
-def _check_blocked_shards(run: Run, forgetful_boards: list[str], findings: Findings) -> None:
+def _check_blocked_shards(
+    run: Run, transactions: dict[TransactionId, TransactionEvents], forgetful_boards: list[str], findings: Findings
+) -> None:
     """Measures how long shards were in doubt, and checks that none still is once the bound after the faults is over.
 
     forgetful_boards: coordinators that can never tell an outcome, since they or their journals are lost.
@@ -404,17 +406,25 @@ def _check_blocked_shards(run: Run, forgetful_boards: list[str], findings: Findi
                 blocked_ms[board, transaction_id] += event.fields["blocked_ms"] + boot.events[-1].now_ms - event.now_ms
                 is_running_at_end = boot is boots[-1] and not run.is_dark_at_end(board)
                 if is_running_at_end and run.names.get(transaction_id[0]) not in forgetful_boards:
-                    _report_still_in_doubt(run, board, event, findings)
+                    _report_still_in_doubt(run, event, transactions.get(transaction_id, TransactionEvents()), findings)
     findings.metrics["blocked"] = len(blocked_ms)
     findings.metrics["blocked_ms"] = sum(blocked_ms.values())
     findings.metrics["blocked_longest_ms"] = max(blocked_ms.values(), default=0)
 
 
-def _report_still_in_doubt(run: Run, board: str, event: BoardEvent, findings: Findings) -> None:
-    if run.option("commit", "non_blocking") and run.lacks_quorum:
-        return  # the log decides the outcome, and has rightly stopped
+def _report_still_in_doubt(run: Run, event: BoardEvent, transaction: TransactionEvents, findings: Findings) -> None:
     since_ns = max(event.received_ns, run.healed_ns)
-    detail = f"{board} is still in doubt about transaction {event.fields['number']} at the end"
+    if run.option("commit", "non_blocking") and run.lacks_quorum:
+        # The log has rightly stopped, so the board need only know an outcome that its own copy of the log holds.
+        learned_ns = [
+            decision.received_ns
+            for decision in transaction.commits + transaction.aborts
+            if (decision.kind, decision.board, decision.boot) == ("applied", event.board, event.boot)
+        ]
+        if not learned_ns:
+            return
+        since_ns = max(since_ns, min(learned_ns))
+    detail = f"{event.board} is still in doubt about transaction {event.fields['number']} at the end"
     if run.finished and run.seen_ns(since_ns, run.ended_ns) >= run.converge_ns:
         findings.wrong(
             f"{detail}, {(run.ended_ns - since_ns) / 1e9:.1f} s after the faults", event, kind=FindingKind.LATE

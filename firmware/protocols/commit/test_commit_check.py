@@ -264,6 +264,17 @@ def test_shard_staying_in_doubt_is_invalid() -> None:
     assert_violation(bank, "b2 is still in doubt about transaction 8")
 
 
+@pytest.mark.parametrize(("learner", "verdict"), [("b2", Verdict.INVALID), ("b3", Verdict.VALID)])
+def test_stopped_log_excuses_doubt_only_on_a_board_that_lacks_the_outcome(learner: str, verdict: Verdict) -> None:
+    bank = bank_with_transfers()
+    bank.manifest["no_quorum"] = True
+    bank.emit("b2", "commit_blocked", coordinator=1, number=8, blocked_ms=600)
+    command = {"client": schema.FIRST_OWN + 1, "request": 1, "operation": schema.CAS, "key": "txn/1/0"}
+    bank.emit(learner, "applied", height=1, **command, value="8 abort", expected=None, status=schema.OK, result=None)
+    bank.report_totals()
+    assert run_checker(bank, non_blocking=1).verdict is verdict
+
+
 def test_blocked_time_is_summed() -> None:
     bank = bank_with_transfers()
     for number, board, blocked_ms in ((8, "b2", 4000), (8, "b3", 700)):
