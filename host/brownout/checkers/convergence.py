@@ -13,7 +13,7 @@ from itertools import takewhile
 
 from ..config.campaign.network import abbreviate_boards
 from ..history.finding_kinds import FindingKind, Remedy
-from ..history.types import BoardEvent
+from ..history.types import DELIVERY_NS, BoardEvent
 from ..util.plurals import join_names
 from .analysis.holdings.gossip_spread import SpreadMeter
 from .analysis.holdings.holdings import Update
@@ -26,7 +26,6 @@ from .evidence import EvidenceSource, Findings, deadline
 
 DIGEST_KINDS = frozenset({"digest"})
 SYNC_LAPS = 2
-DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
 HEAL_WITHOUT_OTHER_FAULTS = "run that fault without others beside it, or raise `converge_within_s`"
 # (a board, a peer) -> the stretches in which the peer's updates have to reach the board, each with their limit
 PairDeadlines = Callable[[str, str], Iterable[tuple[list[Span], int]]]

@@ -14,7 +14,7 @@ from operator import or_
 from typing import Any
 
 from ..history.finding_kinds import FindingKind
-from ..history.types import BoardEvent, Check, Operation, Outcome
+from ..history.types import DELIVERY_NS, BoardEvent, Check, Operation, Outcome
 from ..protocols.operations import GOSSIP_OPERATIONS
 from ..util.plurals import format_count
 from .analysis.holdings.store_holdings import LINEAGE_SHIFT
@@ -32,7 +32,6 @@ from .gossip_store import (
 from .ledger import check_reads_against_ledger
 
 WRONG = "an acknowledged write is lost. A gossip write is exempt if all boards that had it lost their journals"
-EVENT_DELIVERY_NS = 2_000_000_000  # the last events of a run may not have arrived
 GossipStore = dict[str, GossipItem]  # by key
 UpdateVersion = tuple[int, int]  # stamp, writer
 
@@ -137,7 +136,7 @@ def _had_time_for_events_to_arrive(run: Run, write: Operation) -> bool:
     return (
         (run.finished or not run.piece.is_last)
         and write.finished_ns is not None
-        and run.seen_ns(write.finished_ns, run.ended_ns) >= EVENT_DELIVERY_NS
+        and run.seen_ns(write.finished_ns, run.ended_ns) >= DELIVERY_NS
     )
 
 
@@ -168,7 +167,7 @@ def _check_gossip_writes_survive(run: Run, acknowledged_writes: list[Operation],
     newest_deletes = _newest_delete_versions(run)
     # Recent writes may not have spread yet; the gossip check covers the final state as a whole.
     has_converged = have_same_final_digest(run) and not run.was_late(run.ended_ns - run.converge_ns, run.ended_ns)
-    min_age_ns = EVENT_DELIVERY_NS if has_converged else run.converge_ns
+    min_age_ns = DELIVERY_NS if has_converged else run.converge_ns
     is_end_undisturbed = run.finished and run.seen_ns(0, run.ended_ns) >= min_age_ns
     update_events_by_writer = _find_update_events(run)
     for board, writes in writes_by_board.items():

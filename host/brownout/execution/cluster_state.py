@@ -13,7 +13,7 @@ from functools import partial
 from brownout_node.core import schema
 
 from ..errors import UsageError
-from ..history.types import BoardEvent, Operation
+from ..history.types import DELIVERY_NS, BoardEvent, Operation
 from ..protocols.registry import CHANGE, EVENT_ROLES, HOLDS, LEADER_EVENTS, custom_protocols, filter_protocols
 from ..protocols.votes import DECISION, PROPOSAL
 from ..util.clock import Clock
@@ -28,7 +28,6 @@ READY_TIMEOUT_S = 30.0  # from power-on until every board has reported that it i
 DIGEST_PERIOD_MS = 1000  # the default; a campaign may override it
 PROBE_PERIOD_MS = 500  # the default interval between membership probes
 LATE_TICK_MS = 500
-DELIVERY_MS = 2000  # how long an event may take to arrive
 MAX_RECENT_WRITES = 64  # how many of each board's latest writes are remembered
 TRIGGERS = (PROPOSAL_IN_FLIGHT,)
 
@@ -336,7 +335,7 @@ class ClusterState:
         unchanged_ms: float = newest.now_ms - change.now_ms if newest.boot == change.boot else 0
         if trusts_silence:
             silent_ms = (self._clock.now_ns() - self._change_heard_ns[board]) / 1e6
-            unchanged_ms = max(unchanged_ms, silent_ms - DELIVERY_MS)
+            unchanged_ms = max(unchanged_ms, silent_ms - DELIVERY_NS // 1_000_000)
         return str(digest.fields["digest"]) if unchanged_ms > period_ms + LATE_TICK_MS else None
 
     def wait_for_account_reports(self, boards: Iterable[str], timeout_s: float) -> bool:

@@ -5,9 +5,10 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from brownout.execution.cluster_state import DELIVERY_MS, ClusterState
+from brownout.execution.cluster_state import ClusterState
 from brownout.execution.quiet.agreement import ReportedAgreement
 from brownout.history.held_versions import STORE
+from brownout.history.types import DELIVERY_NS
 from history_builder import HistoryBuilder
 
 BOARDS = {"b1": 1, "b2": 2, "b3": 3}
@@ -55,7 +56,7 @@ def test_silent_boards_agree_after_a_change_that_leaves_their_digests(seed):
     agreement.on_events(builder.events)
     agreement.begin(BOARDS)
 
-    clock.now_ns = lambda: (period_ms + DELIVERY_MS) * 1_000_000
+    clock.now_ns = lambda: period_ms * 1_000_000 + DELIVERY_NS
     assert agreement.find_lag(BOARDS) == {STORE: [writer]}, "a new digest may still be on its way"
-    clock.now_ns = lambda: (period_ms + DELIVERY_MS + 1000) * 1_000_000
+    clock.now_ns = lambda: (period_ms + 1000) * 1_000_000 + DELIVERY_NS
     assert not agreement.find_lag(BOARDS)

@@ -31,7 +31,7 @@ from ...config.campaign.record_size import WINDOW_EVENTS, can_judge_in_pieces, h
 from ...config.campaign.workload import AFTERMATH_S
 from ...history.gc_tuning import disable_gc
 from ...history.piece import STATE_PREFIX, Piece
-from ...history.types import Check, FaultStage, Verdict
+from ...history.types import DELIVERY_NS, Check, FaultStage, Verdict
 from ...measuring.metrics.fault_summary import pick_headline_figures
 from ...measuring.metrics.figures import DURING, RunFigures
 from ...protocols.operations import LOG_OPERATIONS
@@ -39,7 +39,6 @@ from .decay_news import DecayNews
 from .judge import MAX_RESEND_NS, SLACK_NS, PieceCutter
 from .mishap_news import MishapNews
 
-DELIVERY_NS = 2_000_000_000  # how long an event may take, and the longest that a running board stays silent
 MAX_WAIT_NS = 60_000_000_000  # for events that are held up; after that, it leaves that time to the judge
 MIN_GROWTH = 1.1  # a check that needs the whole run looks again when the record has grown by this factor
 

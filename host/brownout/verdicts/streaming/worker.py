@@ -25,9 +25,9 @@ from ...history.host_lag import read_brief_standstills
 from ...history.in_progress import NEWS, RunProgress, read_progress
 from ...history.path_delays import read_path_delays
 from ...history.reader import RecordReader
-from ...history.types import Gap
+from ...history.types import DELIVERY_NS, Gap
 from .judge import Judge
-from .lookout import DELIVERY_NS, Lookout
+from .lookout import Lookout
 from .stored import STEP_NS, finish_judging, is_long_run
 
 POLL_INTERVAL_S = 0.1
