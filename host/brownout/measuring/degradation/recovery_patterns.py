@@ -43,11 +43,11 @@ class Pattern(NamedTuple):
 
 
 class Outliers(NamedTuple):
-    """A few faults of one kind, the slowest first, whose figure lies far above that of the `next_case`."""
+    """A few faults of one kind, the slowest first, whose figure lies far above that of any other, `next_ms`."""
 
     series: Series
     cases: Sequence[Case]
-    next_case: Case
+    next_ms: float
 
 
 class _Candidate(NamedTuple):
@@ -193,11 +193,17 @@ def _find_outliers(series: Series) -> Outliers | None:
     logs = [math.log(max(MIN_DIFFERENCE_MS, case.duration.ms)) for case in ordered]
     most = min(max(FEW_CASES, int(FEW_SHARE * len(ordered))), len(ordered) - MIN_USUAL_CASES)
     for count in range(most, 0, -1):
-        is_wide = logs[count - 1] - logs[count] >= math.log(MIN_OUTLIER_RATIO)
+        next_ms = max(_find_greatest_ms(case.duration) for case in ordered[count:])
+        is_wide = ordered[count - 1].duration.ms >= MIN_OUTLIER_RATIO * max(MIN_DIFFERENCE_MS, next_ms)
         is_beyond_errors = lies_above(ordered[count - 1].duration, ordered[count].duration)
         if is_wide and is_beyond_errors and _estimate_chance_of_gap(logs, count) <= MAX_OUTLIER_CHANCE:
-            return Outliers(series, ordered[:count], ordered[count])
+            return Outliers(series, ordered[:count], next_ms)
     return None
+
+
+def _find_greatest_ms(time: Duration) -> float:
+    """The time with its error. Under a sparse load, a short downtime may hide one that is many times as long."""
+    return time.ms if time.error_ms == UNKNOWN_ERROR else time.ms + time.error_ms
 
 
 def _estimate_chance_of_gap(logs: Sequence[float], count: int) -> float:

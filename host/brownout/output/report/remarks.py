@@ -102,7 +102,7 @@ def _describe_outliers(outliers: Outliers, format_moment: FormatMoment) -> str:
         named.append(f"and {count - len(named)} more")
     return (
         f"{COUNT_WORDS.get(count, f'{count} faults stand')} out in the {_name_figure(series)}: {'; '.join(named)}."
-        f" No other {name_kind(series.kind)} took more than {_format(outliers.next_case.duration)}."
+        f" No other {name_kind(series.kind)} took more than {format_ms(outliers.next_ms)}."
     )
 
 

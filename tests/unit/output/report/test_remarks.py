@@ -1,5 +1,7 @@
 """What is planted in a drawn night is named, in whichever figure it lies, and a plain night gets no remark."""
 
+from random import Random
+
 import pytest
 from brownout.measuring.metrics.fault_summary import RECOVERY_PARTS
 from brownout.output.report.remarks import list_remarks
@@ -81,6 +83,19 @@ def test_difference_within_the_errors_gets_no_remark(plant, marks):
     for row in rows:
         row["during"]["outage"]["log"] |= marks
     assert list_claims(rows) == []
+
+
+@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize(("longest_ms", "is_named"), [(450, False), (1300, True)])
+def test_outlier_lies_far_above_what_the_others_may_have_taken(seed, longest_ms, is_named):
+    rows = draw_night(seed)
+    random = Random(seed)
+    for row in rows:
+        time_ms = random.uniform(10, 60)
+        row["during"]["outage"]["log"] |= {"ms": time_ms, "error_ms": 400 - time_ms}
+    random.choice(rows)["during"]["outage"]["log"] |= {"ms": longest_ms, "error_ms": 10}
+    remarks = [remark for remark in list_remarks(rows, str) if "log downtime" in remark]
+    assert [remark.endswith("took more than 400 ms.") for remark in remarks] == [True] * is_named
 
 
 def test_downtime_that_lasts_as_long_as_its_fault_is_no_news():
