@@ -14,6 +14,7 @@ MS = 1_000_000
 TOGETHER = 50 * MS
 JOIN_LIMIT = 15_000 * MS
 CLOCK_ERROR = 5 * MS
+LEAST_SHARE_OF_BOUND = 0.95
 NOTHING = (0, 0)
 REFUSALS = ("busy", "refused", "stale", "unsent")
 
@@ -38,7 +39,9 @@ class Downtime(NamedTuple):
     def admits(self, reported, tolerance_ms):
         reported = reported if isinstance(reported, dict) else {"ms": reported or 0.0}
         is_covered = self.waited_ms <= reported["ms"] + reported.get("error_ms", math.inf) + tolerance_ms
-        return is_covered and self.low_ms - tolerance_ms <= reported["ms"] <= self.high_ms + tolerance_ms
+        # A lower bound leaves out the time that a request usually takes, which is long if messages are delayed.
+        low_ms = self.low_ms * (LEAST_SHARE_OF_BOUND if reported.get("more_than") else 1)
+        return is_covered and low_ms - tolerance_ms <= reported["ms"] <= self.high_ms + tolerance_ms
 
 
 class Moment(NamedTuple):
@@ -575,6 +578,14 @@ class Truth:
         ]
         return {"boot": boots, "join": joins}
 
+    def end_with_silence(self, time, fault):
+        """Boards that never catch up are timed until a quiet heal gives up, and the clients begin again."""
+        records = [record for record in self.history.faults if record.id == fault["id"]]
+        sent = [operation.invoked_ns for operation in self.history.operations if operation.invoked_ns > fault["end"]]
+        if not sent or not any("quiet_from_ns" in record.evidence for record in records):
+            return time
+        return Time((min(sent) - self.recovered(fault)) / MS, True)
+
     def fault_row(self, fault):
         begin, end = fault["begin"], fault["end"]
         edges = [self.zero, self.end, *(other[edge] for other in self.faults for edge in ("begin", "end"))]
@@ -583,6 +594,8 @@ class Truth:
         is_cut_off = any(other["kind"] in ("isolate", "split", "one_way") for other in lasting)
         gone = frozenset(self.history.manifest.get("lost_boards", ()) if is_cut_off else ())
         store = self.catch_up_store(self.recovered(fault), None, gone) if self.updates and fault["is_healed"] else None
+        if store and store.is_unfinished:
+            store = self.end_with_silence(store, fault)
         log = self.catch_up_log(self.recovered(fault)) if "vote" in self.protocols and fault["is_healed"] else None
         views = {
             name: [time for _, time in self.wrong_views(fault, name == "heal")]

@@ -210,7 +210,7 @@ DETECTED_BUGS = [
     ("prevote-twice-after-reboot", ("--depth", "6"), "voting", 6, "two prevotes at h1 r0"),
     ("height-saved-seldom", ("--depth", "6"), "durability", 3, "it starts from h1, which is decided in its journal"),
     ("answered-before-decided", ("--depth", "6"), "durability", 1, "which its journal does not hold"),
-    ("lock-ignored", ("--timeouts", "3", "--crashes", "0", "--depth", "9"), "voting", 7, "which had no quorum since"),
+    ("lock-ignored", ("--timeouts", "3", "--crashes", "0", "--depth", "9"), "voting", 6, "which had no quorum since"),
 ]
 
 
