@@ -353,8 +353,9 @@ class Truth:
         """(subject, the time until the view was right) for each view that the fault, or its heal, made wrong."""
         cases = []
         links = {link for moment in self.moments for cause in fault["causes"] for link in moment.cuts.get(cause, ())}
+        until = max([fault["end"], *fault["slow_joins"]]) + (TOGETHER if is_heal else 0)
         for before, after in zip(self.moments, self.moments[1:], strict=False):
-            if not fault["planned"] <= after.at <= max([fault["end"], *fault["slow_joins"]]) + TOGETHER:
+            if not fault["planned"] <= after.at <= until:
                 continue
             if (before.running, before.cuts) == (after.running, after.cuts):
                 continue

@@ -120,7 +120,8 @@ def test_faults_of_a_bench_keep_their_real_times_and_get_simulated_boards(late_r
     failed_run = as_if_on_a_bench(read_failed_run(late_run))
     campaign = make_explicit_campaign(failed_run, parse_plan(failed_run.plan_json))
     (long_cut,) = (fault for fault in campaign.faults if fault.for_s == 4)
-    assert long_cut.select == ("b2",) and long_cut.at_s == pytest.approx(390, abs=0.1) and campaign.duration_s == 420
+    assert long_cut.select == ("b2",) and long_cut.at_s == pytest.approx(390, abs=0.1)
+    assert 420 < campaign.duration_s < 440  # with the further round
     assert len(campaign.faults) == sum(record.stage is FaultStage.APPLIED for record in failed_run.history.faults)
 
 

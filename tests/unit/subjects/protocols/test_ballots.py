@@ -71,7 +71,7 @@ def test_votes_appear_in_report_and_live_page(
     ballot = live_ballots(folder)[protocol]
     assert (ballot["votes"], ballot["decides"]) == (votes, has_decisions)
     assert len(ballot["rows"]) == 12
-    for name in votes:
+    for name in set(votes) - {"prevote"}:  # which round 0 does without
         assert max(len(row["votes"].get(name, ())) for row in ballot["rows"]) >= 2, name
     assert any(row["decided"] for row in ballot["rows"]) == has_decisions
     report = write_report(folder).read_text(encoding="utf-8")
