@@ -22,7 +22,7 @@ from . import wrong_views
 from .analysis.run.run import Run
 from .analysis.stats.distribution import Duration
 from .analysis.stats.totals import gather_durations
-from .analysis.timeline.boots import Outage
+from .analysis.timeline.boots import Boot, Outage
 from .analysis.timeline.excuses import FAULTS, find_noise_end_ns
 from .analysis.timeline.run_index import POWER_OFF_KINDS
 from .analysis.timeline.unplanned import CLOCK_KINDS
@@ -300,19 +300,25 @@ def _is_observer_undisturbed(run: Run, outage: Outage, observer: str, absent_boa
     for board in (observer, absent_board):
         if any(other.fault != outage.fault for other in run.stretches.excuses(board, outage.from_ns, until_ns, FAULTS)):
             return False
-    if (
-        observer not in run.boots
-        or observer in run.lost_boards
-        or observer in run.gapped_boards
-        or _has_dropped_member_events(run, observer)
-    ):
+    if observer not in run.boots or observer in run.lost_boards or _has_dropped_member_events(run, observer):
         return False
     earlier_boots = [boot for boot in run.boots[observer] if boot.began_ns < outage.from_ns]
     if not earlier_boots or run.back_ns(observer, outage.from_ns, until_ns) != until_ns:
         return False
-    # Events that a board had not delivered when it lost power, such as those from while it was cut off, are lost.
-    current_boot = earlier_boots[-1]
-    return current_boot is run.boots[observer][-1] or current_boot.done_ns(current_boot.events[-1]) >= until_ns
+    return _is_recorded_until(run, earlier_boots[-1], until_ns)
+
+
+def _is_recorded_until(run: Run, boot: Boot, until_ns: int) -> bool:
+    """Whether all events of this boot until then have arrived. What the board lost later does not matter."""
+    gaps = (gap for gap in run.history.gaps if gap.board == boot.board)
+    lost_sequences = [gap.first for gap in gaps if gap.boot == boot.number or gap.first == 0]
+    if not lost_sequences and boot is run.boots[boot.board][-1]:
+        return True
+
+    # Events that a board had not delivered when it lost power, such as those from while it was cut off, are lost too.
+    first_lost = min(lost_sequences, default=math.inf)
+    last_event = next((event for event in reversed(boot.events) if event.sequence < first_lost), None)
+    return last_event is not None and boot.done_ns(last_event) >= until_ns
 
 
 def _is_detection_late(run: Run, outage: Outage, death: BoardEvent) -> bool:

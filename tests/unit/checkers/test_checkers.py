@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -684,6 +685,24 @@ def test_membership_detects_live_board_considered_dead() -> None:
 def test_membership_detects_unnoticed_dead_board() -> None:
     check = assert_check_fails(membership.check, build_run_with_undetected_failure(), "b2 never declared b3 dead")
     assert check.metrics["outages_checked"] == 2
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    ("place", "verdict"), [("before", Verdict.VALID), ("after", Verdict.INVALID), ("next boot", Verdict.INVALID)]
+)
+def test_only_events_lost_before_an_outage_ended_excuse_its_observer(seed: int, place: str, verdict: Verdict) -> None:
+    builder = build_run_with_undetected_failure()
+    builder.advance_time(Random(seed).uniform(0.1, 3))
+    later_event = builder.emit("b2", "member", channel="mqtt", board=1, state=0, incarnation=2)
+    builder.cut_power("f03", "b2", for_s=0.2)
+    boot, sequence = {
+        "before": (later_event.boot, later_event.sequence - 1),
+        "after": (later_event.boot, later_event.sequence + 1),
+        "next boot": (later_event.boot + 1, 50),
+    }[place]
+    builder.gaps.append(Gap("b2", boot, sequence, sequence, "lost", has_safety_events=False))
+    assert membership.check(Run(builder.history())).verdict is verdict
 
 
 @pytest.mark.parametrize("kind", ["cut", "cut_mid_write"])
