@@ -42,11 +42,14 @@ def test_known_bug_has_one_verdict_and_is_announced(name, tmp_path):
     if can_judge_in_pieces(plan):
         assert judge_in_pieces(folder, should_cut=cut_at_random(name))["verdict"] == "invalid"
     early_checks = {row.name for row in select_rows(plan, manifest, LOG_OPERATIONS) if row.holds is not Holds.AT_END}
+    # Idle boards are silent, and only a later event shows that no earlier one is still on its way.
+    heard_s = ((event.received_ns - manifest["began_ns"]) / 1e9 for event in load_history(folder).events)
+    last_heard_s = max(at_s for at_s in heard_s if at_s < plan["duration_s"] - 1)
     due_checks = {
         check["name"]
         for check in whole["checks"]
         if check["name"] in early_checks
-        and 0 < (check.get("first") or {}).get("at_s", 0) < plan["duration_s"] - NOTICE_S
+        and 0 < (check.get("first") or {}).get("at_s", 0) < min(last_heard_s, plan["duration_s"] - NOTICE_S)
     }
     announced = {entry["check"] for entry in look_out(folder, every_s=5) if entry["type"] == "violation"}
     assert announced <= find_violations(whole)
