@@ -14,9 +14,8 @@ from pathlib import Path
 from typing import Any
 
 from brownout.config.rig.sites import Sites
-
-from .broker import HOST, Broker, free_port
-from .process import BoundedLog
+from brownout.labs.components.broker import HOST, Broker, free_port
+from brownout.labs.components.process import BoundedLog
 
 HIGH_WATER = 256 * 1024  # bytes in flight in one direction, above which reading from the sender pauses
 CHUNK_BYTES = 64 * 1024  # the most bytes read at once

@@ -16,7 +16,7 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from .process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog, LabError, find_program
+from brownout.labs.components.process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog, LabError, find_program
 
 HOST = "127.0.0.1"
 MAX_CONNECTIONS = 32

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 from brownout import load_rig, plan, read_campaign, simulate
-from brownout_virtual.error_constants import fold_error_constants
+from brownout.subjects.own_firmware.boards.error_constants import fold_error_constants
 from probe_chips import CHIPS_FOLDER, list_programs, read_answers
 from program_boards import run_program
 

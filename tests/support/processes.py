@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from brownout_virtual.process import process_state
+from brownout.labs.components.process import process_state
 from mqtt_helpers import wait_until
 
 EXIT_TIMEOUT_S = 60.0

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from brownout.config.rig.boards import GatewaySpec
-from brownout_virtual.process import find_program
+from brownout.labs.components.process import find_program
 from mqtt_helpers import TIMEOUT_S, free_port, is_listening, wait_until
 from processes import child_pids
 

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from brownout.labs.components.flash_image import Geometry, create
 from brownout.labs.virtual.lab import LabOptions, VirtualLab
 from brownout.util import resources
-from brownout_virtual.flash_image import Geometry, create
 
 TIMEOUT_S = 60.0  # only so that what hangs ends: a busy machine is no failure
 MPREMOTE = str(Path(sys.executable).with_name("mpremote"))

@@ -7,8 +7,8 @@ import errno
 import pytest
 from brownout.config.faults.kinds import YEAR_MS
 from brownout.config.faults.planned import PlannedFault, link_rules
+from brownout.subjects.own_firmware.boards.radio.links import assign_addresses, find_offered_names
 from brownout.subjects.own_firmware.lab.switches import ObservedLink
-from brownout_virtual.radio.links import assign_addresses, find_offered_names
 from cli_runner import run_brownout_json
 from outage_script import OutageScript
 from program_boards import OBEY, run_program

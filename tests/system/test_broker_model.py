@@ -10,13 +10,13 @@ from contextlib import suppress
 from random import Random
 
 import pytest
+from brownout.labs.components.broker import free_port
 from brownout.labs.lab import wait_until
 from brownout.labs.simulated.engine import SimEngine
 from brownout.on_gateway import mqtt_packets
+from brownout.subjects.own_firmware.boards.simulated.broker import PINGRESP, PUBCOMP, PUBREL, BrokerModel
+from brownout.subjects.own_firmware.boards.simulated.loop import SimulatedLoop
 from brownout.util.mosquitto import find_mosquitto, lab_config_lines
-from brownout_virtual.broker import free_port
-from brownout_virtual.simulated.broker import PINGRESP, PUBCOMP, PUBREL, BrokerModel
-from brownout_virtual.simulated.loop import SimulatedLoop
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto")]
 TOPICS, FILTERS = (b"a", b"a/x", b"a/y", b"b/x"), (b"a", b"a/x", b"a/+", b"+/x", b"a/#", b"#")

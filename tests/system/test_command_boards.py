@@ -21,10 +21,10 @@ from brownout.config.rig.file import read_rig
 from brownout.errors import RigError
 from brownout.hardware.transport.cable import open_port
 from brownout.history.consoles.parser import BootStart, ConsoleCrash, ConsoleParser
+from brownout.labs.components.process import process_state
 from brownout.power_cuts.tracing.ptrace import CAN_RESTART_SYSCALLS
 from brownout_virtual.command.board import CommandBoard
 from brownout_virtual.command.flash_file import FlashFile
-from brownout_virtual.process import process_state
 from campaign_process import fault_records
 from cli_runner import run_brownout
 from processes import wait_for_exit

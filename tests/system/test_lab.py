@@ -20,10 +20,10 @@ from unittest import mock
 import pytest
 from brownout.errors import RigError
 from brownout.hardware.gateway import certificates
+from brownout.labs.components.process import niceness_of
 from brownout.labs.virtual.lab import LAB_COMMAND
 from brownout.on_gateway import mqtt_packets
 from brownout_virtual.lab import main
-from brownout_virtual.process import niceness_of
 from mqtt_helpers import QueueingMqttClient, free_port, wait_until
 from processes import child_pids, has_exited, wait_for_exit
 from virtual_lab_helpers import TIMEOUT_S, LabUnderTest, start_lab

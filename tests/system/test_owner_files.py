@@ -15,8 +15,8 @@ from brownout.hardware.flashing.flash import flash_boards, restore_boards
 from brownout.hardware.flashing.prompt import BoardPrompt
 from brownout.hardware.flashing.session import FlashResult, FlashSession, FlashTarget, build_config_file
 from brownout.hardware.transport.cable import open_port
+from brownout.labs.components.flash_image import Geometry, create, read_files
 from brownout.labs.desk.ports import identify_ports
-from brownout_virtual.flash_image import Geometry, create, read_files
 from flash_helpers import MODEL, exec_on_board, flash_single_board, make_flash_target
 from mqtt_helpers import wait_until
 from thoroughness import quick_or_long

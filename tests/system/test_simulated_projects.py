@@ -13,10 +13,10 @@ from brownout.checkers import run_checks
 from brownout.config.faults.outage_kinds import group_into_outages, name_outage
 from brownout.contracts import quiet
 from brownout.history.folder import load_history
+from brownout.labs.components.flash_image import ROM
 from brownout.labs.run_part import RunPart
 from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.search.outage_variations import draw_outage_campaign
-from brownout_virtual.flash_image import ROM
 from cli_runner import run_brownout, run_brownout_json
 
 pytestmark = pytest.mark.rest
@@ -359,7 +359,7 @@ def test_place_of_the_installation_changes_no_run(tmp_path, monkeypatch):
     elsewhere = tmp_path / ("long-name-" * 10)
     elsewhere.symlink_to(ROM)
     for module in ("program_board", "simulated.lab"):
-        monkeypatch.setattr(f"brownout_virtual.{module}.ROM", elsewhere)
+        monkeypatch.setattr(f"brownout.subjects.own_firmware.boards.{module}.ROM", elsewhere)
     assert list_lines(simulate_campaign(campaign).history, "alive") == list_lines(usual.history, "alive")
 
 

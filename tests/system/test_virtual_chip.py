@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from brownout_virtual.flash_image import Geometry, read_files
+from brownout.labs.components.flash_image import Geometry, read_files
 from mqtt_helpers import wait_until
 from processes import has_exited
 from virtual_lab_helpers import HostSerialPort, LabUnderTest, start_lab

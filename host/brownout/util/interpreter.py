@@ -102,13 +102,13 @@ def _is_wheel_launcher(path: str) -> bool:
     return head.startswith(b"#!") and WHEEL_MODULE in head
 
 
-def _probe_script() -> Path:
-    """The probe belongs to the boards' boot ROM, whose package the host finds but does not import."""
+def find_boot_rom() -> Path:
+    """The folder of the virtual boards' boot ROM, whose package the host finds but does not import."""
     from importlib.util import find_spec
 
     package = find_spec("brownout_virtual")
     assert package is not None and package.origin is not None
-    return Path(package.origin).parent / "rom" / "probe.py"
+    return Path(package.origin).parent / "rom"
 
 
 @cache
@@ -116,7 +116,7 @@ def _probe(path: str) -> Interpreter:
     is_from_wheel = _is_wheel_launcher(path)
     try:
         result = subprocess.run(
-            [path, str(_probe_script())],
+            [path, str(find_boot_rom() / "probe.py")],
             stdin=subprocess.DEVNULL,
             capture_output=True,
             encoding="utf-8",

@@ -17,9 +17,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from ..broker import Broker, mosquitto_version
+from brownout.labs.components.broker import Broker, mosquitto_version
+from brownout.labs.components.process import BoundedLog, CommandError
+
 from ..directory import install_script
-from ..process import BoundedLog, CommandError
 from .machines import Bench
 from .namespaces import Node
 from .physics import Outlet, usb3_hub_halves

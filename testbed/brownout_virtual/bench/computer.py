@@ -11,10 +11,10 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
+from brownout.labs.components.process import BoundedLog
 from brownout.labs.desk.discover import PI_MAC_PREFIXES
 
 from ..directory import install_script
-from ..process import BoundedLog
 from .namespaces import Node, kill_node_processes, run
 from .ordinary_user import NAME, OrdinaryUser
 from .servers import GatewaySshd, program

@@ -21,13 +21,20 @@ from typing import Any
 from brownout.hardware.gateway import certificates
 from brownout.hardware.gateway.setup import LEASE_TOOL, SERIAL_TOOL, lease_tool_path, serial_agent_path
 from brownout.labs.bench import links_service
+from brownout.labs.components.broker import Broker
+from brownout.labs.components.chip import Chip, ChipModel
+from brownout.labs.components.flash_image import create, prepare
+from brownout.labs.components.process import (
+    BoundedLog,
+    CommandError,
+    LabError,
+    find_micropython,
+    niceness_of,
+    start_time,
+)
 
 from .. import directory
-from ..broker import Broker
-from ..chip import Chip, ChipModel
 from ..directory import install_script
-from ..flash_image import create, prepare
-from ..process import BoundedLog, CommandError, LabError, find_micropython, niceness_of, start_time
 from .air import Air
 from .computer import Computer
 from .mishaps import NAME as MISHAP

@@ -16,8 +16,9 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..broker import is_port_open
-from ..process import CommandError, LabError, spawn
+from brownout.labs.components.broker import is_port_open
+from brownout.labs.components.process import CommandError, LabError, spawn
+
 from .namespaces import kill_node_processes
 from .namespaces import processes as processes
 from .namespaces import tell as tell

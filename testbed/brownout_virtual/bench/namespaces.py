@@ -18,7 +18,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..process import LabError, run_program
+from brownout.labs.components.process import LabError, run_program
 
 WITHIN_S = 20.0
 LOCK = Path("/run/brownout-bench.lock")

@@ -17,9 +17,9 @@ from pathlib import Path
 
 from brownout.hardware.gateway.connection import GRANTS_FOLDER
 from brownout.labs.bench.owner_script import NET_ADMIN_TEMPLATE
+from brownout.labs.components.process import LabError
 
 from ..directory import install_script
-from ..process import LabError
 from .namespaces import Node, run
 from .servers import program
 from .tool_io import ToolReply

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ..broker import Broker
+from brownout.labs.components.broker import Broker
+
 from ..directory import Paths
 from .air import Air
 from .computer import Computer

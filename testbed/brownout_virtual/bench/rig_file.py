@@ -9,8 +9,8 @@ import json
 from typing import Any
 
 from brownout.config.faults.kinds import DEVICE_KINDS
+from brownout.labs.components.process import LabError
 
-from ..process import LabError
 from .air import DEVICE
 from .parts import BenchComponents
 from .servers import BROKER_PORT, SSH_PORT

@@ -13,10 +13,10 @@ from typing import Any
 from brownout.hardware.gateway import certificates
 from brownout.hardware.gateway.setup import control_command_path
 from brownout.labs.bench import links_service, owner_script
+from brownout.labs.components.broker import Broker, mosquitto_version
+from brownout.labs.components.process import REAP_WITHIN_S, BoundedLog, LabError, find_program
 
-from ..broker import Broker, mosquitto_version
 from ..directory import install_script
-from ..process import REAP_WITHIN_S, BoundedLog, LabError, find_program
 from ..sshd import CONFIGURATION, make_key, write_sshd_files
 from .namespaces import Node
 from .units import Units

@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from ..flash_image import Geometry
-from ..memory import BoardMemory
+from brownout.labs.components.flash_image import Geometry
+from brownout.labs.components.memory import BoardMemory
+
 from .delays import INSTANT, Delays
 
 

@@ -21,7 +21,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from ..process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog
+from brownout.labs.components.process import REAP_WITHIN_S, SYSTEM_PATH, BoundedLog
+
 from .namespaces import Node
 from .standins import Answer
 

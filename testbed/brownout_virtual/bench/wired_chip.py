@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from ..chip import Chip, ChipModel
+from brownout.labs.components.chip import Chip, ChipModel
 
 
 class WiredChip(Chip):

@@ -11,10 +11,10 @@ import time
 from collections.abc import Mapping, Sequence
 
 from brownout.labs.bench.broker import OWN_UNIT
+from brownout.labs.components.broker import Broker
+from brownout.labs.components.chip import Chip
+from brownout.labs.components.process import CommandError
 
-from ..broker import Broker
-from ..chip import Chip
-from ..process import CommandError
 from .servers import UNIT
 from .standins import Answer
 

@@ -25,12 +25,12 @@ from typing import Any
 
 from brownout.history.consoles import notices
 from brownout.history.types import InfrastructureFailure
+from brownout.labs.components.console_cable import ConsoleCable
+from brownout.labs.components.process import LabError, describe_exit, process_state, session_pids, spawn, start_time
 from brownout.on_gateway import board_agent
 from brownout.power_cuts.tracing.qemu_scheduler import read_proc_file
 from brownout.power_cuts.tracing.tracer import PTRACE_ADVICE
 
-from ..console_cable import ConsoleCable
-from ..process import LabError, describe_exit, process_state, session_pids, spawn, start_time
 from .flash_file import FlashFile
 
 SUPERVISOR_ARGV = (sys.executable, "-P", "-m", "brownout_virtual.command.supervisor")

@@ -8,7 +8,7 @@ import shutil
 import time
 from pathlib import Path
 
-from ..process import LabError
+from brownout.labs.components.process import LabError
 
 NEEDS_NO_QUOTING = re.compile(r"[\w./+-]+", re.ASCII)  # neither in a shell, nor in QEMU's lists of options
 

@@ -44,8 +44,8 @@ def watch_proxy():
 
 def watch_lab():
     from brownout.labs.bench import links_service
+    from brownout.labs.components.chip import Chip
     from brownout_virtual.bench.air import Air
-    from brownout_virtual.chip import Chip
 
     watch_proxy()
     log_calls(Chip, "pull", "stop", lambda chip: chip.on)

@@ -17,12 +17,13 @@ import sys
 import termios
 from pathlib import Path
 
-from brownout_virtual import directory, flash_image
+from brownout.labs.components import flash_image
+from brownout.labs.components.chip import ChipModel
+from brownout.labs.components.memory import BoardMemory
+from brownout.labs.components.process import find_micropython, spawn
+from brownout_virtual import directory
 from brownout_virtual.bench.delays import Delays
 from brownout_virtual.bench.wired_chip import WiredChip
-from brownout_virtual.chip import ChipModel
-from brownout_virtual.memory import BoardMemory
-from brownout_virtual.process import find_micropython, spawn
 
 from .image import HOST_ADDRESS, GuestImage, run
 

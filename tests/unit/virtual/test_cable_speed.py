@@ -10,7 +10,7 @@ import termios
 import time
 from pathlib import Path
 
-from brownout_virtual.cable import ESP32_CONSOLE_BYTES, Cable, board_terminal
+from brownout.labs.components.cable import ESP32_CONSOLE_BYTES, Cable, board_terminal
 
 BYTES_PER_S = 20_000
 BYTE_COUNT = 4000

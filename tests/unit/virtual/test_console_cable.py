@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from brownout.history.consoles import notices
 from brownout.history.consoles.lines import ConsoleLineReader, PartialLine
+from brownout.labs.components.console_cable import ConsoleCable
 from brownout.on_gateway import board_agent
-from brownout_virtual.console_cable import ConsoleCable
 
 
 class CableHarness:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from brownout_virtual.flash_image import (
+from brownout.labs.components.flash_image import (
     BLOCK_BYTES,
     ControlPage,
     Geometry,
@@ -15,7 +15,7 @@ from brownout_virtual.flash_image import (
     read_files,
     wipe_journal,
 )
-from brownout_virtual.process import LabError
+from brownout.labs.components.process import LabError
 
 SMALL_GEOMETRY = Geometry(filesystem_blocks=32, journal_blocks=8)
 

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
-from brownout_virtual.process import is_deadlocked, process_state
+from brownout.labs.components.process import is_deadlocked, process_state
 from mqtt_helpers import wait_until
 
 DEADLOCK_SCRIPT = "import threading; lock = threading.Lock(); lock.acquire(); print(flush=True); lock.acquire()"

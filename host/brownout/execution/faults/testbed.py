@@ -195,7 +195,7 @@ class DeviceGroup(Protocol):
 
 
 class WorldGroup(Protocol):
-    """The world of boards that run a MicroPython project. The virtual lab's board_world.py names its settings."""
+    """The world of boards that run a MicroPython project. Their board_world.py names its settings."""
 
     notice_s: float  # how long a board may wait for an answer that never comes
     patience_s: float  # after this long, every check knows whether a board has come back

@@ -284,7 +284,7 @@ SYSTEM_PATTERNS = (
         ),
     ),
     SystemPatterns(
-        "A virtual board with a MicroPython project",  # brownout_virtual/program_board.py
+        "A virtual board with a MicroPython project",  # subjects/own_firmware/boards/program_board.py
         start_patterns=((ROM, r"brownout: the board starts(?: after (?P<reason>deep sleep))?$"),),
     ),
     SystemPatterns(

@@ -10,8 +10,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Self, TextIO, cast
 
-from brownout_virtual.simulated.lab import SimulatedLab as SimulatedLab
-
 from ....config.campaign.planner import Plan
 from ....config.campaign.under_test import UnderTest
 from ....config.rig.file import Rig
@@ -25,6 +23,7 @@ from ....labs.simulated.engine import SimEngine
 from ....labs.simulated.testbed import VirtualTimeTestbed
 from ....labs.virtual.switches import LabControlClient, build_lab_switches
 from ....util.clock import Clock
+from ..boards.simulated.lab import SimulatedLab as SimulatedLab
 from ..projects.activity import OVERFLOWS_KEY
 from .health import HealthCheckMixin, describe_project_boards
 from .lab_needs import describe_project

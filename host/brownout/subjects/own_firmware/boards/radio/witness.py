@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any
 
-from brownout.subjects.own_firmware.projects.activity import CALLED_WEB, HEARD, JOINED_WIFI, LOST_WIFI
+from ...projects.activity import CALLED_WEB, HEARD, JOINED_WIFI, LOST_WIFI
 
 # A station works out its state only when its program asks. One that is still trying after this time has joined.
 MAX_JOIN_S = 3.5

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 
-from brownout.on_gateway import mqtt_packets
-from brownout.on_gateway.devices.packets import USER_FLAG, WILL_FLAG, FieldReader, Login
-from brownout.on_gateway.mqtt_packets import UNSUBSCRIBE, PacketError
+from .....on_gateway import mqtt_packets
+from .....on_gateway.devices.packets import USER_FLAG, WILL_FLAG, FieldReader, Login
+from .....on_gateway.mqtt_packets import UNSUBSCRIBE, PacketError
 
 PUBREL, PUBCOMP, UNSUBACK, PINGRESP = 6, 7, 11, 13
 MQTT_3_1 = 3

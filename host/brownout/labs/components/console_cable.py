@@ -15,9 +15,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
-from brownout.history.consoles import notices
-from brownout.history.consoles.lines import TORN_LINE_MARK
-
+from ...history.consoles import notices
+from ...history.consoles.lines import TORN_LINE_MARK
 from .cable import CHUNK, Cable
 
 # beyond that the board waits; the host stamps lines on arrival, so a long queue would age them

@@ -19,8 +19,8 @@ import termios
 from collections.abc import Callable
 from pathlib import Path
 
-from brownout.on_gateway import board_agent
-from brownout.on_gateway.board_agent import CTRL_C, LFLAG
+from ...on_gateway import board_agent
+from ...on_gateway.board_agent import CTRL_C, LFLAG
 
 CHUNK = 65536
 MAX_TO_HOST = 65536  # beyond that the oldest bytes are dropped

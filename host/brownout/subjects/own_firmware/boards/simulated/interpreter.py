@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from ..process import process_state, processor_time_s
+from .....labs.components.process import process_state, processor_time_s
 
 MESSAGE, ANSWER = struct.Struct("4q"), struct.Struct("5q")
 LOOK_INTERVAL_MS = 500

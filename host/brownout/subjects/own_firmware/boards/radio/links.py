@@ -7,11 +7,10 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from brownout.on_gateway.devices.proxy import DeviceProxy
-from brownout.on_gateway.links.rules import HOST
-from brownout.subjects.own_firmware.projects.activity import READ_FROM_BROKER
-from brownout.subjects.own_firmware.projects.chip_table import CHIPS
-
+from .....on_gateway.devices.proxy import DeviceProxy
+from .....on_gateway.links.rules import HOST
+from ...projects.activity import READ_FROM_BROKER
+from ...projects.chip_table import CHIPS
 from ..program_board import ProgramBoard
 from .air import DEFAULT_SUBNET, Air, Radio, subnet_of
 from .datagrams import SOCKET_NAME, DatagramServer, DatagramSwitch

@@ -10,10 +10,9 @@ from functools import partial
 from itertools import count
 from typing import Any, cast
 
-from brownout.labs.simulated.engine import SimEngine
-from brownout.on_gateway.devices.port import ACCEPTS, REFUSES
-
-from ..broker import HOST
+from .....labs.components.broker import HOST
+from .....labs.simulated.engine import SimEngine
+from .....on_gateway.devices.port import ACCEPTS, REFUSES
 
 ORIGIN_US = 1_000_000_000  # the loop's clock begins here, since the stand-ins take a time of 0 for "never"
 EPOCH_S = 1_767_225_600  # the date at that clock's zero, 2026-01-01, as Unix time

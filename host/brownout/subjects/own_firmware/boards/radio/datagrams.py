@@ -29,10 +29,9 @@ from functools import partial
 from itertools import cycle
 from pathlib import Path
 
-from brownout.subjects.own_firmware.projects.chip_facts import SHORT_QUEUE
-from brownout.subjects.own_firmware.projects.chip_table import CHIPS
-from brownout.subjects.own_firmware.projects.imitated_links import ESP_NOW, UDP
-
+from ...projects.chip_facts import SHORT_QUEUE
+from ...projects.chip_table import CHIPS
+from ...projects.imitated_links import ESP_NOW, UDP
 from .air import ROUTER, Air, Radio
 
 SOCKET_NAME = "radio.sock"  # in the lab's folder

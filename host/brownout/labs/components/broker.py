@@ -20,15 +20,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from brownout.errors import extra_install_command
-from brownout.util.mosquitto import (
+from ...errors import extra_install_command
+from ...util.mosquitto import (
     CONFIG_NAME,
     NOT_INSTALLED,
     describe_mosquitto_problem,
     find_mosquitto,
     lab_config_lines,
 )
-
 from .process import REAP_WITHIN_S, BoundedLog, LabError, describe_exit, process_state, run_program
 
 HOST = "127.0.0.1"

@@ -11,14 +11,13 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
 
-from brownout.errors import RigError, UsageError
-from brownout.subjects.own_firmware.projects.project import START_FILES, load_project
-
-from . import flash_image
-from .broker import HOST
-from .chip import ChipModel
+from ....errors import RigError, UsageError
+from ....labs.components import flash_image
+from ....labs.components.broker import HOST
+from ....labs.components.chip import ChipModel
+from ....labs.components.process import LabError
+from ..projects.project import START_FILES, load_project
 from .error_constants import fold_error_constants
-from .process import LabError
 from .program_board import ProgramBoard, describe_board
 from .radio.links import DirectLinks
 

@@ -7,10 +7,9 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
-from brownout.history.consoles import notices
-from brownout.history.consoles.lines import ConsoleLineReader
-from brownout.on_gateway.links.session import HIGH_WATER_BYTES
-
+from .....history.consoles import notices
+from .....history.consoles.lines import ConsoleLineReader
+from .....on_gateway.links.session import HIGH_WATER_BYTES
 from ..radio.datagrams import DatagramSwitch
 from .loop import MemoryTransport, SimulatedLoop
 

@@ -17,18 +17,17 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from brownout.history.consoles import notices
-from brownout.history.stand_ins import PASSWORDS_KEY
-from brownout.on_gateway.mqtt_packets import PacketError, packet_bounds, parse_credentials
-from brownout.subjects.own_firmware.projects.activity import LARGER_HEAP_KEY, Activity
-from brownout.subjects.own_firmware.projects.chip_table import CHIPS
-from brownout.subjects.own_firmware.projects.hints import list_wifi_names
-from brownout.subjects.own_firmware.projects.imitated_links import LINKS_BY_STAND_IN, NTP_SERVER, TCP
-from brownout.subjects.own_firmware.projects.project import PICO_W, Project
-
+from ....history.consoles import notices
+from ....history.stand_ins import PASSWORDS_KEY
+from ....labs.components.chip import BOOT, Chip, ChipModel
+from ....labs.components.flash_image import ROM
+from ....on_gateway.mqtt_packets import PacketError, packet_bounds, parse_credentials
+from ..projects.activity import LARGER_HEAP_KEY, Activity
+from ..projects.chip_table import CHIPS
+from ..projects.hints import list_wifi_names
+from ..projects.imitated_links import LINKS_BY_STAND_IN, NTP_SERVER, TCP
+from ..projects.project import PICO_W, Project
 from .board_world import BoardWorld
-from .chip import BOOT, Chip, ChipModel
-from .flash_image import ROM
 
 SIZE_WITH_32_BITS = 0.7  # the same objects take 1 / 0.7 as much heap with 64 bits
 # What the stand-ins take before the program starts. A real board has them in its flash.

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from brownout.config.rig.virtual_memory import MEMORY_MODELS
-from brownout.hardware.flashing.board_heap import HEAP_RATIO_32_TO_64_BITS
+from ...config.rig.virtual_memory import MEMORY_MODELS
+from ...hardware.flashing.board_heap import HEAP_RATIO_32_TO_64_BITS
 
 
 @dataclass(frozen=True)

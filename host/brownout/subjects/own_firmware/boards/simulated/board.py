@@ -24,10 +24,9 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from brownout.history.consoles.tracebacks import Inspection
-
-from ..chip import RESTART_AFTER_S, ChipModel
-from ..process import LabError, processor_time_s, spawn
+from .....history.consoles.tracebacks import Inspection
+from .....labs.components.chip import RESTART_AFTER_S, ChipModel
+from .....labs.components.process import LabError, processor_time_s, spawn
 from ..program_board import PROGRAM_BOOT, ProgramBoard
 from ..radio.datagrams import DatagramSwitch
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket

@@ -6,10 +6,9 @@ import asyncio
 import re
 from typing import Any
 
-from brownout.on_gateway.links.rules import HOST
-from brownout.subjects.own_firmware.projects.chip_facts import ABORTED_REQUEST
-from brownout.subjects.own_firmware.projects.chip_table import CHIPS
-
+from .....on_gateway.links.rules import HOST
+from ...projects.chip_facts import ABORTED_REQUEST
+from ...projects.chip_table import CHIPS
 from .air import ROUTER, Air, Radio
 from .streams import BoardEnd, StreamSwitch
 

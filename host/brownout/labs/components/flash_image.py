@@ -18,11 +18,12 @@ from typing import Any
 
 from brownout_chip.torn import torn_cells
 
+from ...util.interpreter import find_boot_rom
 from .process import LabError, find_micropython, run_program
 
 BLOCK_BYTES = 4096
 PAGE_BYTES = 256
-ROM = Path(__file__).parent / "rom"
+ROM = find_boot_rom()
 BUILD_WITHIN_S = 60.0
 WAYS = ("none", "full", "fails", "sticks")  # how erases and programs can fail; rom.py uses their indexes
 NO_SPACE = "OSError: 28"  # MicroPython's message for ENOSPC

@@ -1,4 +1,4 @@
-"""Puts a simulated lab together, and carries out the commands of `labctl` in it. The host imports only this module."""
+"""Puts a simulated lab together, and carries out the commands of `labctl` in it."""
 
 from __future__ import annotations
 
@@ -11,18 +11,17 @@ from pathlib import Path
 from random import Random
 from typing import Any, cast
 
-from brownout.config.rig.sim_timing import SimSettings
-from brownout.errors import NotSimulatedError, RigError
-from brownout.labs.simulated.engine import SimEngine
-from brownout.on_gateway.devices.proxy import DeviceProxy
-from brownout.util.clock import Clock
-
-from ..broker import HOST
-from ..chip import ChipModel
+from .....config.rig.sim_timing import SimSettings
+from .....errors import NotSimulatedError, RigError
+from .....labs.components.broker import HOST
+from .....labs.components.chip import ChipModel
+from .....labs.components.flash_image import ROM, Geometry, read_files
+from .....labs.components.memory import BoardMemory
+from .....labs.components.process import LabError, find_micropython
+from .....labs.simulated.engine import SimEngine
+from .....on_gateway.devices.proxy import DeviceProxy
+from .....util.clock import Clock
 from ..commands import Commands
-from ..flash_image import ROM, Geometry, read_files
-from ..memory import BoardMemory
-from ..process import LabError, find_micropython
 from ..program_board import DEFAULT_HEAP_BYTES
 from ..project_boards import ProjectBoards
 from ..radio.links import DirectLinks

@@ -19,9 +19,9 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from brownout.errors import RigError
-from brownout.on_gateway.board_agent import PR_SET_PDEATHSIG, is_process_deadlocked
-from brownout.util.interpreter import Interpreter, require_interpreter
+from ...errors import RigError
+from ...on_gateway.board_agent import PR_SET_PDEATHSIG, is_process_deadlocked
+from ...util.interpreter import Interpreter, require_interpreter
 
 LINUX = sys.platform == "linux"
 REAP_WITHIN_S = 5.0

@@ -13,22 +13,20 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Protocol
 
-from brownout.on_gateway.devices.packets import LOGIN_FAULTS
-from brownout.on_gateway.devices.port import ACCEPTS, REFUSES, SILENT
-from brownout.on_gateway.devices.proxy import DeviceProxy
-from brownout.on_gateway.links.proxy import LinkProxy
-
+from ....labs.components.broker import Broker
+from ....labs.components.chip import Chip
+from ....labs.components.flash_image import BLOCK_BYTES, WAYS
+from ....labs.components.process import CommandError, LabError
+from ....on_gateway.devices.packets import LOGIN_FAULTS
+from ....on_gateway.devices.port import ACCEPTS, REFUSES, SILENT
+from ....on_gateway.devices.proxy import DeviceProxy
+from ....on_gateway.links.proxy import LinkProxy
 from .board_world import SETTINGS
-from .broker import Broker
-from .chip import Chip
-from .command.board import CommandBoard
-from .flash_image import BLOCK_BYTES, WAYS
-from .process import CommandError, LabError
 from .program_board import ProgramBoard
 from .radio.links import DirectLinks
 from .radio.visits import visit, visit_silently
-from .sites import VirtualSites
 
+LabBoard = Any  # a Chip, or a board of the virtual lab that is a command
 MAX_NUMBER = 2**31 - 1
 CLOCK_READ_TRIES, CLOCK_READ_RETRY_S = 100, 0.005
 MAX_UPTIME_US = MAX_STEP_MS = 2**52
@@ -83,11 +81,11 @@ shutdown                                     end the lab
 class Lab(Protocol):
     """The parts of a lab that commands act on."""
 
-    chips: dict[str, Chip | CommandBoard]
+    chips: dict[str, LabBoard]
     proxy: LinkProxy
     broker: Broker
     direct_links: DirectLinks | None
-    sites: VirtualSites | None
+    sites: Any  # the sites of a virtual lab, or None
 
     async def status(self) -> dict[str, Any]: ...
 
@@ -131,7 +129,7 @@ class Commands:
             raise CommandError(f"no command {' '.join(words[:1])!r}; the commands are:\n{HELP}")
         return await self._handlers[words[0]](words[1:])
 
-    def _resolve_boards(self, names: Sequence[str]) -> list[Chip | CommandBoard]:
+    def _resolve_boards(self, names: Sequence[str]) -> list[LabBoard]:
         chips = self._lab.chips
         if list(names) == ["all"]:
             return list(chips.values())
@@ -514,9 +512,9 @@ def _parse_signed(text: str, maximum: int = MAX_NUMBER) -> int:
     return -_parse_unsigned(text[1:], maximum) if text.startswith("-") else _parse_unsigned(text, maximum)
 
 
-def _board_states(boards: Sequence[Chip | CommandBoard]) -> dict[str, Any]:
+def _board_states(boards: Sequence[LabBoard]) -> dict[str, Any]:
     return {chip.name: chip.state() for chip in boards}
 
 
-def _cable_state(chip: Chip | CommandBoard) -> dict[str, Any]:
+def _cable_state(chip: LabBoard) -> dict[str, Any]:
     return {"plugged": chip.cable.plugged, "port": chip.cable.link.is_symlink(), "dropped": chip.cable.dropped_bytes}

@@ -24,11 +24,10 @@ from math import inf
 from random import Random
 from typing import Any, NamedTuple, Protocol, cast
 
-from brownout.on_gateway.links.rules import HOST, RuleBook
-from brownout.subjects.own_firmware.projects.activity import Activity
-from brownout.subjects.own_firmware.projects.chip_facts import OTHER_CHANNEL, SEARCHING
-from brownout.subjects.own_firmware.projects.chip_table import CHIPS
-
+from .....on_gateway.links.rules import HOST, RuleBook
+from ...projects.activity import Activity
+from ...projects.chip_facts import OTHER_CHANNEL, SEARCHING
+from ...projects.chip_table import CHIPS
 from .witness import Witness
 
 ROUTER = ""  # as the name of a network; the others are named after the board that offers them

@@ -11,8 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, cast
 
-from brownout.on_gateway import mqtt_packets
-from brownout.on_gateway.devices.packets import (
+from .....labs.components.process import LabError
+from .....on_gateway import mqtt_packets
+from .....on_gateway.devices.packets import (
     BRIDGE_BIT,
     CLEAN_FLAG,
     MQTT_5,
@@ -22,10 +23,8 @@ from brownout.on_gateway.devices.packets import (
     parse_login,
     parse_subscribe,
 )
-from brownout.on_gateway.devices.port import ACCEPTS, REFUSES
-from brownout.on_gateway.mqtt_packets import UNSUBSCRIBE, PacketError, build_packet
-
-from ..process import LabError
+from .....on_gateway.devices.port import ACCEPTS, REFUSES
+from .....on_gateway.mqtt_packets import UNSUBSCRIBE, PacketError, build_packet
 from . import mqtt_rules
 from .loop import MemoryPort
 from .mqtt_rules import MQTT_3_1, PINGRESP, PUBCOMP, PUBREL, UNSUBACK

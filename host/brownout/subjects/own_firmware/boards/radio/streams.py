@@ -15,11 +15,10 @@ import socket
 from itertools import count
 from typing import cast
 
-from brownout.on_gateway.links.session import HIGH_WATER_BYTES, RESET_ON_CLOSE
-from brownout.on_gateway.links.stream import ImpairedStream
-from brownout.subjects.own_firmware.projects.imitated_links import TCP
-
-from ..broker import HOST
+from .....labs.components.broker import HOST
+from .....on_gateway.links.session import HIGH_WATER_BYTES, RESET_ON_CLOSE
+from .....on_gateway.links.stream import ImpairedStream
+from ...projects.imitated_links import TCP
 from .air import Air, Radio, Route
 from .datagrams import EPHEMERAL_PORTS
 

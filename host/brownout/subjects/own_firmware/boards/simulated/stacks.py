@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 
-from brownout.history.consoles.tracebacks import (
+from .....history.consoles.tracebacks import (
     TRACEBACK_HEADER,
     CaughtError,
     Frame,
@@ -14,7 +14,6 @@ from brownout.history.consoles.tracebacks import (
     Stack,
     list_frames,
 )
-
 from .loop import ORIGIN_US
 
 STACK_HEADER = re.compile(r"^stack (task|waits|spins|caught) ?(\d*)$", re.MULTILINE)
