@@ -1,7 +1,7 @@
-"""The pytest option --progress=FILE, with which `make long` goes on where it was interrupted.
+"""The pytest option --progress=FILE, with which `make long` and `make sample` go on after a break.
 
 Each test that ends adds a line with its outcome to the file. A later run leaves out the tests whose last line says
-`passed`. Run as a program, this lists the tests whose last line says `failed`.
+`passed`. Run as a program, this lists the tests that have failed or were not run.
 """
 
 from __future__ import annotations
@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from second_try import XDIST_GROUP
 
+NOT_RUN = "skipped"  # pytest's word
+
 
 def read_outcomes(path: Path) -> dict[str, str]:
     """The last outcome of each test. A line that a kill has torn matches no test, which therefore runs again."""
@@ -21,6 +23,11 @@ def read_outcomes(path: Path) -> dict[str, str]:
             outcome, _, test = line.partition(" ")
             outcomes[test] = outcome
     return outcomes
+
+
+def append_outcome(path: Path, outcome: str, test: str) -> None:
+    with path.open("a", encoding="utf-8") as file:
+        file.write(f"{outcome} {test}\n")
 
 
 class ProgressWriter:
@@ -34,15 +41,11 @@ class ProgressWriter:
         test = report.nodeid.partition(XDIST_GROUP)[0]
         if report.failed:
             self._outcomes.pop(test, None)
-            self._append("failed", test)
+            append_outcome(self._path, "failed", test)
         elif report.when == "call":
             self._outcomes[test] = report.outcome
         elif report.when == "teardown" and test in self._outcomes:
-            self._append(self._outcomes.pop(test), test)
-
-    def _append(self, outcome: str, test: str) -> None:
-        with self._path.open("a", encoding="utf-8") as file:
-            file.write(f"{outcome} {test}\n")
+            append_outcome(self._path, self._outcomes.pop(test), test)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -68,14 +71,17 @@ def pytest_sessionfinish(session: pytest.Session, exitstatus: int) -> None:
         session.exitstatus = pytest.ExitCode.OK
 
 
-def format_failures(path: Path) -> str:
+def format_outcomes(path: Path) -> str:
     outcomes = read_outcomes(path)
-    lines = [f"FAILED {test}" for test, outcome in outcomes.items() if outcome == "failed"]
+    lines = [f"NOT RUN {test}" for test, outcome in outcomes.items() if outcome == NOT_RUN]
+    failed_tests = [test for test, outcome in outcomes.items() if outcome == "failed"]
+    lines += [f"FAILED {test}" for test in failed_tests]
     passed_count = list(outcomes.values()).count("passed")
-    lines.append(f"So far {passed_count} tests have passed, and {len(lines)} have failed.")
-    lines.append(f"The same command runs those that have not passed. To begin anew, delete {path}.")
+    lines.append(f"So far {passed_count} tests have passed, and {len(failed_tests)} have failed.")
+    if failed_tests:
+        lines.append(f"The same command runs those that have not passed. To begin anew, delete {path}.")
     return "\n".join(lines)
 
 
 if __name__ == "__main__":
-    print(format_failures(Path(sys.argv[1])))
+    print(format_outcomes(Path(sys.argv[1])))
