@@ -33,7 +33,7 @@ from worker_groups import assign_worker_groups
 if TYPE_CHECKING:
     from brownout.labs.simulated.runs import Simulated
 
-pytest_plugins = ["open_files", "second_try", "progress"]
+pytest_plugins = ["open_files", "second_try", "progress", "sample"]
 
 # A shell starts background jobs with SIGINT ignored, and child processes inherit that. Tests that interrupt a command
 # would then wait forever.
@@ -57,7 +57,6 @@ if os.environ.get("XDG_CACHE_HOME") != str(TEST_CACHE):
 ROOT = Path(__file__).resolve().parent
 # The first of these markers that a test has decides which command runs it.
 COMMAND_BY_MARKER = {"long": "make long", "system": "make test-system", "rest": "make test-rest"}
-SCHEDULE_VARIABLE = "TEST_SCHEDULE"
 deselected_counts: Counter[str] = Counter()  # make command -> number of deselected tests that it runs
 SYSTEM_PATH = os.pathsep.join([os.environ.get("PATH", ""), "/usr/sbin", "/sbin"])
 
@@ -97,11 +96,6 @@ def shared_worker_folder(tmp_path_factory: pytest.TempPathFactory, name: str) ->
     return folder
 
 
-def name_schedule() -> str:
-    """Keeps the shared runs of tests with the marker `schedule_only` apart from the others."""
-    return os.environ.get(SCHEDULE_VARIABLE, "")
-
-
 @pytest.fixture(scope="session")
 def simulated_run(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Simulated]:
     """simulated_run(name, seed=1) returns a run of a shipped campaign, for tests of code that processes runs.
@@ -111,7 +105,7 @@ def simulated_run(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., Sim
     cache_folder = shared_worker_folder(tmp_path_factory, "simulated")
 
     def load_run(name: str, seed: int = 1) -> Simulated:
-        cache_file = cache_folder / f"{name}-{seed}{name_schedule()}"
+        cache_file = cache_folder / f"{name}-{seed}"
         if not cache_file.exists():
             # Imported late, because `make oldest` lacks most of the packages that the simulator needs.
             from brownout.config.campaign.file import load_campaign
@@ -139,7 +133,7 @@ def run_folder(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str, Path]
     cache_folder = shared_worker_folder(tmp_path_factory, "recorded")
 
     def copy_run_folder(campaign: str, out: Path) -> Path:
-        name = Path(campaign).stem + name_schedule()
+        name = Path(campaign).stem
         if not (cache_folder / name).exists():
             from brownout.config.campaign.file import load_campaign
             from brownout.config.rig.file import load_rig
@@ -202,16 +196,6 @@ def terminal() -> Iterator[tuple[int, str]]:
     yield board_fd, os.ttyname(port_fd)
     os.close(port_fd)
     os.close(board_fd)
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
-    """Carries out the marker `schedule_only`. A fixture would come too late for those of a wider scope."""
-    with pytest.MonkeyPatch.context() as patch:
-        if item.get_closest_marker("schedule_only"):
-            patch.setattr("brownout.config.campaign.planner.Plan.further_round", ())
-            patch.setenv(SCHEDULE_VARIABLE, "-schedule-only")
-        return (yield)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -227,7 +227,7 @@ class LoadOnlySession(RunSession):
 
 
 def observe_run(campaign, seed):
-    campaign = replace(campaign, workload=replace(campaign.workload, is_brief=True))
+    campaign = replace(campaign, workload=replace(campaign.workload, is_brief=True, further_round=False))
     run_plan, observation = plan(campaign, SIM_RIG, seed), Observation()
     recorder = InMemoryRunRecorder(run_plan)
     LoadOnlySession(run_plan, SIM_RIG, recorder, ObservedTestbed(run_plan, observation)).run()

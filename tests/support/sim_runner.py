@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,15 @@ SIM_RIG = load_rig("sim")
 def parse_campaign_text(text: str, source: str = "test.toml") -> Campaign:
     """The campaign that a file with this text holds."""
     return parse_campaign(TomlTable(parse_toml(text.encode(), source), source))
+
+
+def without_further_round(campaign: Campaign) -> Campaign:
+    """The campaign with `further_round = false`, for a test that counts or times what its own faults do."""
+    return replace(campaign, workload=replace(campaign.workload, further_round=False))
+
+
+def parse_schedule(text: str, source: str = "test.toml") -> Campaign:
+    return without_further_round(parse_campaign_text(text, source))
 
 
 def run_on_sim(campaign: Campaign | Path | str, seed: int = 1, **options: Any) -> Simulated:

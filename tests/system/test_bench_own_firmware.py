@@ -91,6 +91,7 @@ def test_brownouts_own_firmware_is_pointed_out(tmp_path):
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(2400)  # a faulty device takes up to twenty minutes
 @pytest.mark.parametrize("bug", ["none", *FINDINGS])
 def test_default_campaign_tells_sound_from_faulty(tmp_path, monkeypatch, bug):

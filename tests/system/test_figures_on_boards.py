@@ -63,6 +63,7 @@ def test_sample_of_figures_is_true_on_virtual_boards(folder):
 @pytest.mark.system
 @pytest.mark.long
 @pytest.mark.needs("mosquitto")
+@pytest.mark.minutes
 @pytest.mark.timeout(1500)
 @pytest.mark.usefixtures("busy_processes")
 def test_figures_are_true_on_virtual_boards(folder):
@@ -73,6 +74,7 @@ def test_figures_are_true_on_virtual_boards(folder):
 @pytest.mark.long
 @pytest.mark.needs("mosquitto")
 @pytest.mark.needs("nft")
+@pytest.mark.minutes
 @pytest.mark.timeout(1500)
 @pytest.mark.usefixtures("busy_processes")
 def test_figures_are_true_on_slow_bench(folder):

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.rest
 
 VALID_BOOT_ID = 0x15A17C0D  # a boot that nobody hits upon by chance
 VALID_EVENT_INTERVAL = 50
-MILLION_MESSAGES = pytest.param(1_000_000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])
+MILLION_MESSAGES = pytest.param(1_000_000, marks=[pytest.mark.long, pytest.mark.minutes, pytest.mark.timeout(3600)])
 
 
 class TelemetrySink:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from manual_examples import code_blocks
 
-pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.minutes, pytest.mark.timeout(1800)]
 
 ROOT = Path(__file__).resolve().parents[2]
 # The start of each command -> its exit code, and what it prints.

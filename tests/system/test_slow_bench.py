@@ -15,6 +15,7 @@ from brownout.util import resources
 from cli_runner import run_brownout
 from mock_truth import MockTruth
 from namespace_bench import NamespaceBench
+from sim_runner import without_further_round
 from tutorial_bench import set_up_as_in_tutorial
 
 pytestmark = [pytest.mark.system, pytest.mark.needs("mosquitto"), pytest.mark.needs("nft")]
@@ -38,11 +39,10 @@ def run_and_compare(campaign, rig, folder):
 
 
 @pytest.mark.long
-@pytest.mark.schedule_only
 def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
     with NamespaceBench(tmp_path, {"east": BOARDS[:3]}, instant=False, bare=True, heap="esp32"):
         rig = set_up_as_in_tutorial(tmp_path)
-        truth, faults = run_and_compare(load_campaign("blackout"), rig, tmp_path)
+        truth, faults = run_and_compare(without_further_round(load_campaign("blackout")), rig, tmp_path)
         assert [len(boots) for boots in truth.figures.run.boots.values()] == [3, 3, 3]
         assert faults["metrics"]["waited_s"] > 3
         assert len(truth.assert_restart_figures_agree()) >= 4
@@ -72,7 +72,6 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
 
 
 @pytest.mark.long
-@pytest.mark.schedule_only
 def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(tmp_path, monkeypatch):
     switch_off, switched_off_ns = BenchPower.off, []
 
@@ -88,7 +87,7 @@ def test_journal_faults_resets_and_serial_only_boards_need_neither_jig_nor_tls(t
         faults = [("reset", 1), ("bitrot", 8), ("wipe", 11), ("restore", 14), ("trap", 17)]
         (tmp_path / "c.toml").write_text(
             '[campaign]\nname = "c"\nvoters = 3\nduration_s = 19\nprotocols = ["membership", "vote", "recovery"]\n'
-            "serial_only = 1\n[workload]\noperations_per_s = 30\n"
+            "serial_only = 1\n[workload]\noperations_per_s = 30\nfurther_round = false\n"
             + "".join(f'[[fault]]\nkind = "{kind}"\nat_s = {at_s}\nselect = ["b2"]\n' for kind, at_s in faults)
         )
         truth, _ = run_and_compare(load_campaign(str(tmp_path / "c.toml")), rig, tmp_path)
@@ -112,6 +111,7 @@ def test_boards_that_load_and_join_slowly_are_not_blamed(tmp_path, name):
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("part", range(4))
 def test_every_campaign_of_the_tutorial_bench_agrees_with_the_mock(tmp_path, part):
@@ -129,6 +129,7 @@ def test_every_campaign_of_the_tutorial_bench_agrees_with_the_mock(tmp_path, par
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("computers", [BOARDS[:3], BOARDS[:1]], ids=["pis", "mixed"])
 def test_raspberry_pis_that_boot_slowly_agree_with_the_mock(tmp_path, computers):

@@ -12,7 +12,7 @@ from brownout.history.types import FaultStage
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.runs import Simulated
 from brownout.search.explore import try_seed
-from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, find_check, parse_campaign_text, parse_schedule, run_on_sim
 from thoroughness import quick_or_long
 
 pytestmark = pytest.mark.rest
@@ -71,10 +71,9 @@ def test_byzantine_faults_require_adversary_protocol() -> None:
         plan(parse_campaign_text(text), SIM_RIG, 1)
 
 
-@pytest.mark.schedule_only
 def test_malicious_board_reports_turning_and_healing() -> None:
     simulated = run_on_sim(
-        parse_campaign_text(CAMPAIGN_HEADER.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 1.0\nfor_s = 1.0\n')
+        parse_schedule(CAMPAIGN_HEADER.format(voters=4) + '[[fault]]\nkind = "lie"\nat_s = 1.0\nfor_s = 1.0\n')
     )
     stages = [record.stage for record in simulated.history.faults]
     assert stages == [FaultStage.PLANNED, FaultStage.APPLIED, FaultStage.PROVEN, FaultStage.HEALED]

@@ -6,7 +6,7 @@ import pytest
 from brownout.execution.saved_state import HOST_CLIENT_ID, SavedState
 from brownout_node.core import recovery, schema
 from cluster import Cluster
-from sim_runner import parse_campaign_text, run_on_sim
+from sim_runner import parse_schedule, run_on_sim
 from thoroughness import quick_or_long
 
 # What the check says of each promise on the page, in their order, when it is broken.
@@ -178,7 +178,6 @@ def test_restore_racing_peer_copy_converges(seed: int) -> None:
     assert cluster.run_until(lambda: register_values(cluster, 3) == register_values(cluster, 1), 5000)
 
 
-@pytest.mark.schedule_only
 def test_cut_between_storing_and_reporting_admission_is_valid() -> None:
     text = (
         '[campaign]\nname = "t"\nvoters = 3\nduration_s = 5\nprotocols = ["vote", "recovery"]\n'
@@ -186,6 +185,6 @@ def test_cut_between_storing_and_reporting_admission_is_valid() -> None:
         '[workload]\noperations_per_s = 5\n[[fault]]\nkind = "restore"\nselect = ["b2"]\nat_s = 1\nfor_s = 0.5\n'
         '[[fault]]\nkind = "trap"\nselect = ["b2"]\nat_s = 2.3\n'
     )
-    runs = [run_on_sim(parse_campaign_text(f"{text}count = {count}\n"), traced=False) for count in range(3, 8)]
+    runs = [run_on_sim(parse_schedule(f"{text}count = {count}\n"), traced=False) for count in range(3, 8)]
     assert {run.verdict for run in runs} == {"valid"}
     assert {"restored"} in [{event.kind for event in run.history.events} & {"restored", "admitted"} for run in runs]

@@ -18,6 +18,7 @@ voters = 3
 operations_per_s = 20
 rumours_per_s = 0
 availability = 1
+further_round = false
 [[fault]]
 kind = "isolate"
 select = ["b1"]
@@ -29,7 +30,6 @@ for_s = 2
 @pytest.mark.long
 @pytest.mark.repeats(keep=1)
 @pytest.mark.parametrize("seed", [1, 2])
-@pytest.mark.schedule_only
 def test_retried_operation_is_no_success_in_a_stored_run(tmp_path, seed):
     (tmp_path / "available.toml").write_text(CAMPAIGN)
     campaign, rig = read_campaign(tmp_path / "available.toml"), load_rig("sim")

@@ -12,7 +12,7 @@ from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.types import CLOSING, WITNESS
 from brownout.verdicts import check_history
-from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, find_check, parse_campaign_text, parse_schedule, run_on_sim
 
 
 def campaign_text(protocols: str, duration_s: float, rest: str = "", voters: int = 3) -> str:
@@ -71,11 +71,8 @@ def test_sound_run_is_valid(name: str) -> None:
     assert run.verdict == "valid", [check.detail for check in run.found if check.verdict != "valid"]
 
 
-@pytest.mark.schedule_only
 def test_total_wipe_is_stated_as_a_loss() -> None:
-    run = run_on_sim(
-        parse_campaign_text(campaign_text("gossip", 8, "[[fault]]; kind = 'wipe'; at_s = 4; select = 'all'"))
-    )
+    run = run_on_sim(parse_schedule(campaign_text("gossip", 8, "[[fault]]; kind = 'wipe'; at_s = 4; select = 'all'")))
     wiped_ns = Run(run.history).outages[0].from_ns
     # A write that a later one had replaced is not lost, so each key loses one.
     lost_count = len({write.key for write in run.history.operations if (write.succeeded_ns or wiped_ns) < wiped_ns})

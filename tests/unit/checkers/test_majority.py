@@ -16,7 +16,7 @@ from brownout.errors import UsageError
 from brownout.history.types import Check, History, Operation, Verdict
 from brownout.measuring.metrics.figures import measure_run
 from brownout.protocols.registry import PROGRESS_NEEDS
-from sim_runner import find_check, parse_campaign_text, run_on_sim
+from sim_runner import find_check, parse_campaign_text, parse_schedule, run_on_sim
 from thoroughness import quick_or_long
 
 SLOT_S = 0.5  # generated faults begin and end on this grid
@@ -104,14 +104,11 @@ def check_without_progress(history: History, needs: str, bound_s: float) -> Chec
 @pytest.mark.repeats(keep=4)
 @pytest.mark.parametrize("seed", quick_or_long([*range(20), 436], range(2000)))
 @pytest.mark.rest
-@pytest.mark.schedule_only
 def test_generated_partition_is_judged_as_brute_force_does(seed: int) -> None:
     random = Random(seed)
     boards = [f"b{number}" for number in range(1, random.choice((3, 4, 5, 5, 5, 6, 7)) + 1)]
     faults = draw_faults(random, boards)
-    simulated = run_on_sim(
-        parse_campaign_text(campaign_text(len(boards), SLOT_COUNT * SLOT_S, faults)), seed, traced=False
-    )
+    simulated = run_on_sim(parse_schedule(campaign_text(len(boards), SLOT_COUNT * SLOT_S, faults)), seed, traced=False)
     # A generated fault may be hidden behind another, and then cannot be proven.
     assert [check for check in simulated.checks if check["verdict"] != "valid" and check["name"] != "faults"] == []
 

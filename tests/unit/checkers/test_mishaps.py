@@ -53,10 +53,10 @@ BRIEF_LOSSES = '[checks]\nlost_boards_at_most = "minority"\nunexplained_at_most 
 LENIENT = '[checks]\nunjudged_faults_percent = 50\nlost_boards_at_most = "minority"\n'
 
 
-def write_campaign(*faults, duration_s=30, voters=5, checks=""):
+def write_campaign(*faults, duration_s=30, voters=5, checks="", further_round="true"):
     """faults: (kind, boards, at_s, for_s)."""
     text = f'[campaign]\nname = "unlucky"\nduration_s = {duration_s}\nvoters = {voters}\n'
-    text += "[workload]\noperations_per_s = 1\nrumours_per_s = 1\n"
+    text += f"[workload]\noperations_per_s = 1\nrumours_per_s = 1\nfurther_round = {further_round}\n"
     for kind, boards, at_s, for_s in faults:
         selection = f"groups = {boards}" if kind == "split" else f"select = {boards}"
         text += f'[[fault]]\nkind = "{kind}"\n{selection}\nat_s = {at_s}\nfor_s = {for_s}\n'
@@ -121,9 +121,10 @@ def test_planted_bug_is_invalid_despite_mishap(bug, tmp_path):
     assert [line for line in lines if not line.startswith("invalid")] == []
 
 
-@pytest.mark.schedule_only
 def test_stall_between_faults_is_named_and_keeps_run_valid():
-    document = judge_mishaps(write_campaign(("cut", ["b1"], 1, 1), duration_s=8), Mishap(HOST_STALL, 4.2, 3))
+    document = judge_mishaps(
+        write_campaign(("cut", ["b1"], 1, 1), duration_s=8, further_round="false"), Mishap(HOST_STALL, 4.2, 3)
+    )
     assert document["verdict"] == "valid"
     ((mishap,), judged) = document["mishaps"], document["judged"]
     assert (mishap["text"], mishap["unjudged_faults"]) == ("this computer stalled for 3 s", [])
@@ -138,9 +139,10 @@ def test_stall_between_faults_is_named_and_keeps_run_valid():
     [("", "cut", "unknown"), (LENIENT, "cut", "valid"), (LENIENT, "isolate", "unknown")],
     ids=["strict", "lenient", "only one of its kind"],
 )
-@pytest.mark.schedule_only
 def test_touched_fault_needs_allowance_and_another_of_its_kind(checks, second_kind, verdict):
-    text = write_campaign(("cut", ["b1"], 1, 3), (second_kind, ["b2"], 6, 2), duration_s=10, checks=checks)
+    text = write_campaign(
+        ("cut", ["b1"], 1, 3), (second_kind, ["b2"], 6, 2), duration_s=10, checks=checks, further_round="false"
+    )
     document = judge_mishaps(text, Mishap(BROKER_RESTART, 2, 1))
     assert (document["verdict"], document["judged"]["unjudged_faults"]) == (verdict, ["f01"])
 
@@ -181,11 +183,11 @@ def test_loss_of_quorum_is_never_valid():
 
 
 @pytest.mark.rest
-@pytest.mark.schedule_only
 def test_faults_of_lost_board_go_to_others():
     faults = [("cut", ["b5"], 6, 1), ("isolate", ["b5"], 9, 2), ("split", [["b1", "b2", "b3", "b4"], ["b5"]], 13, 2)]
     history = simulate_mishaps(
-        make_plan(write_campaign(*faults, duration_s=16, checks=LENIENT)), Mishap(BOARD_DIES, 1, 0, "b5")
+        make_plan(write_campaign(*faults, duration_s=16, checks=LENIENT, further_round="false")),
+        Mishap(BOARD_DIES, 1, 0, "b5"),
     )
     run, document = Run(history), check_history(history)
     assert (document["verdict"], document["judged"]["faults"]) == ("valid", 3)

@@ -150,7 +150,6 @@ def run_failing(run_plan, testbed, on_failure=lambda _failure: None):
 @pytest.mark.repeats(keep=9)
 @pytest.mark.rest
 @pytest.mark.parametrize(("operation", "for_s", "when"), CASES)
-@pytest.mark.schedule_only
 def test_any_error_is_named_and_the_run_gets_its_verdict(tmp_path, operation, for_s, when):
     run_plan = plan_with(KIND_BY_OPERATION[operation], operation[1] == "request_hand_over")
     if operation[1] == "announce_start":  # only the boards of a protocol with `on_start` are told
@@ -221,13 +220,15 @@ def plan_cuts(*selections):
     return make_plan(text + '[checks]\nunjudged_faults_percent = 50\nlost_boards_at_most = "minority"\n')
 
 
-@pytest.mark.schedule_only
 def test_command_that_fails_once_is_repeated():
     run_plan = plan_cuts(["b1"])
     testbed = SimTestbed(run_plan, SIM_RIG)
     break_operation(testbed, ("power", "off"), 0, "before", RigError("no answer"))
     _history, document = run_failing(run_plan, testbed)
-    assert (document["verdict"], document["judged"]["faults"]) == ("valid", 1)
+    assert (document["verdict"], document["judged"]["faults"]) == (
+        "valid",
+        len(run_plan.faults) + len(run_plan.further_faults),
+    )
     assert [mishap["kind"] for mishap in document["mishaps"]] == ["equipment error"]
 
 

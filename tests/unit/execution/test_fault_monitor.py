@@ -22,7 +22,7 @@ from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.labs.simulated.tasks import VirtualClock
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.verdicts import check_history
-from sim_runner import parse_campaign_text
+from sim_runner import parse_schedule
 
 pytestmark = pytest.mark.rest
 
@@ -127,7 +127,7 @@ def simulate_faults(
         + (LIGHT_WORKLOAD if header_toml != HEAVY_WORKLOAD else "")
         + faults_toml
     )
-    run_plan = plan(parse_campaign_text(text, "s.toml"), SIM_RIG, 1)
+    run_plan = plan(parse_schedule(text, "s.toml"), SIM_RIG, 1)
     testbed = testbed_class(run_plan, SIM_RIG)
     testbed.poll_interval_s = poll_interval_s
 
@@ -192,7 +192,6 @@ def test_undisturbed_fault_stays_proven(case: EarlyEndCase) -> None:
 
 
 @pytest.mark.parametrize("extra_toml", ["kind = 'isolate'", "kind = 'loss'\npercent = 50", "kind = 'hold'"])
-@pytest.mark.schedule_only
 def test_externally_removed_link_rules_are_detected(extra_toml: str) -> None:
     extra_toml += "" if "hold" in extra_toml else "\nselect = ['b2']"
     faults, verdict = simulate_faults(
@@ -233,7 +232,6 @@ class DeadResetPinTestbed(SimTestbed):
         )
 
 
-@pytest.mark.schedule_only
 def test_assumed_boot_does_not_prove_a_reset() -> None:
     faults, _verdict = simulate_faults("[[fault]]\nkind = 'reset'\nat_s = 1.0\n", testbed_class=DeadResetPinTestbed)
     assert [record.stage for record in faults[2:]] == [FaultStage.UNPROVEN, FaultStage.HEALED]

@@ -14,7 +14,7 @@ from brownout.verdicts import check_history
 from brownout_node.core import schema
 from counted_downtime import assert_downtimes_are_counted
 from observed_runs import observe_run
-from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, find_check, parse_schedule, run_on_sim
 from true_faults import WatchedTestbed, watch_run
 from true_figures import Truth, summarise
 
@@ -27,7 +27,7 @@ TWO_SITES = '[sites]\nboards = { north = ["b1", "b2", "b3"], south = ["b4", "b5"
 def make_campaign(header, *faults, name="c", duration_s=8):
     """Each fault is its keys, separated by semicolons."""
     tables = "".join("[[fault]]\n" + fault.replace("; ", "\n") + "\n" for fault in faults)
-    return parse_campaign_text(f'[campaign]\nname = "{name}"\nduration_s = {duration_s}\n{header}\n{tables}')
+    return parse_schedule(f'[campaign]\nname = "{name}"\nduration_s = {duration_s}\n{header}\n{tables}')
 
 
 def first_fault_row(run):
@@ -55,7 +55,6 @@ def test_bridge_lasts_as_planned_and_has_membership_figures():
     }
 
 
-@pytest.mark.schedule_only
 def test_bridge_is_proven_while_a_broker_at_its_end_is_down():
     bridge = 'kind = "bridge"; between = ["north", "south"]'
     faults = (
@@ -83,7 +82,6 @@ IDLE = "[workload]\nrumours_per_s = 10\nfull_s = 2\nquiet_s = 12"
     ],
     ids=["drift of all", "skew of an idle board", "jump inside a drift", "restart inside a drift"],
 )
-@pytest.mark.schedule_only
 def test_clock_fault_that_happened_is_proven(header, faults):
     run = run_on_sim(make_campaign(header, *faults, duration_s=16 if IDLE in header else 5))
     assert (run.verdict, find_check(run, "faults")["metrics"]["proven"]) == ("valid", len(faults))
@@ -132,7 +130,6 @@ NO_LOAD = "[workload]\nfull_s = 0.2\nquiet_s = 30"
     ],
     ids=["trap and cut", "halt of an idle board", "armed cut and cut", "reset", "flap", "no message", "no moment"],
 )
-@pytest.mark.schedule_only
 def test_fault_that_found_nothing_to_act_on_says_so(header, faults):
     run = run_on_sim(make_campaign(header, *faults, duration_s=4))
     check = find_check(run, "faults")
@@ -188,7 +185,6 @@ def test_worn_sectors_lie_in_a_small_journal():
         assert len(sectors) == 6 and max(sectors) < 8
 
 
-@pytest.mark.schedule_only
 def test_trap_of_a_board_that_only_falls_asleep_is_proven_by_its_outlet(monkeypatch):
     """An ESP32 cannot cut its own power, and its serial port stays."""
     halt = SimBoard.trapped

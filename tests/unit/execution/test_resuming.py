@@ -17,7 +17,7 @@ from brownout_node.core import codec
 from brownout_node.core.register import Register
 from night_bench import read_files
 from simulated_breaks import ERROR, FULL, POWER_CUT, drive_bench
-from simulated_mishaps import SECOND
+from simulated_mishaps import SECOND, make_plan
 
 NIGHT = """
 fault = [
@@ -183,13 +183,13 @@ def test_folders_need_not_be_synced(tmp_path, resume):
 @pytest.mark.repeats(keep=1)
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(40))
-@pytest.mark.schedule_only
 def test_sound_firmware_is_valid_after_a_break(tmp_path, seed):
     folder = break_night(tmp_path, seed)
+    run_plan = make_plan(NIGHT, seed)
     in_pieces = judge_in_pieces(folder, should_cut=lambda _window, _share: True)
     for document in check_run_folder(folder), in_pieces:
         assert not [check["detail"] for check in document["checks"] if check["verdict"] != "valid"]
-        assert document["judged"]["of_faults"] == 4
+        assert document["judged"]["of_faults"] == len(run_plan.faults) + len(run_plan.further_faults)
         assert ["resumed" in mishap["text"] for mishap in document["mishaps"]] == [True]
 
 

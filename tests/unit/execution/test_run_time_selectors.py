@@ -3,7 +3,7 @@
 import pytest
 from brownout import UsageError, plan
 from brownout.history.types import FaultStage
-from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, parse_campaign_text, parse_schedule, run_on_sim
 
 CAMPAIGN = """
 fault = [
@@ -23,9 +23,8 @@ operations_per_s = 6
 
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(1, 5))
-@pytest.mark.schedule_only
 def test_leader_is_the_last_proposer_and_follower_another_voter(seed):
-    history = run_on_sim(parse_campaign_text(CAMPAIGN.format(voters=2)), seed).history
+    history = run_on_sim(parse_schedule(CAMPAIGN.format(voters=2)), seed).history
     chosen = {record.kind: record for record in history.faults if record.stage is FaultStage.PLANNED}
     events = (event for event in history.events if event.received_ns <= chosen["cut"].at_ns)
     _, proposer = max((event.received_ns, event.board) for event in events if event.kind == "proposed")

@@ -12,11 +12,12 @@ from brownout.labs.simulated.runs import Simulated
 from sim_runner import parse_campaign_text, run_on_sim
 from thoroughness import quick_or_long
 
-pytestmark = [pytest.mark.rest, pytest.mark.schedule_only]
+pytestmark = pytest.mark.rest
 
 SIM_RIG = load_rig("sim")
 CAMPAIGN_HEADER = (
     "[campaign]\nname = 'sags'\nduration_s = 4\nvoters = 3\n[workload]\nclients = 3\noperations_per_s = 20.0\n"
+    "further_round = false\n"
 )
 
 

@@ -13,11 +13,11 @@ from brownout.checkers.analysis.timeline.run_index import RunIndex
 from brownout.config.faults import kinds
 from brownout.history.types import NOTHING_TO_ACT_ON, UNDONE_NS, FaultStage
 from generated_faults import SIM_KINDS, draw_fault, protocols_for, sites_for
-from sim_runner import parse_campaign_text
+from sim_runner import parse_schedule
 from thoroughness import IS_LONG_RUN
 from true_faults import SAMPLE_NS, WatchedTestbed, watch_run
 
-pytestmark = [pytest.mark.rest, pytest.mark.schedule_only]
+pytestmark = pytest.mark.rest
 
 BOARDS = ["b1", "b2", "b3", "b4"]
 FIRST_SEED = int(os.environ.get("BROWNOUT_FIRST_SEED", "1"))
@@ -55,7 +55,7 @@ def generate_campaign(names, seed):
         boards = ["b2", *random.choice(([], [], [] if kinds.KINDS[name].journal_effect else ["b3"]))]  # a quorum stays
         others = [board for board in BOARDS if board not in boards]
         text += f"[[fault]]\nat_s = {at_s}\n{draw_fault(random, name, boards, others, for_s)}\n"
-    return parse_campaign_text(text)
+    return parse_schedule(text)
 
 
 class Claim:

@@ -25,7 +25,7 @@ from brownout.labs.simulated.runs import InMemoryRunRecorder
 from brownout.protocols.registry import EVENTS as ROWS
 from brownout.verdicts import check_history
 from brownout.verdicts.streaming.window import RunWindow
-from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, parse_campaign_text, parse_schedule, run_on_sim
 from thoroughness import quick_or_long
 
 pytestmark = pytest.mark.rest
@@ -186,12 +186,11 @@ def test_impossible_clock_still_allows_verdict_and_report(
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-@pytest.mark.schedule_only
 def test_boots_heard_only_over_mqtt_before_wipes_are_valid(seed: int) -> None:
     """On a bench, a board may restart while its port is lent to the prompt that wipes it."""
     wipes = "".join(f'[[fault]]\nkind = "wipe"\nselect = ["b2"]\nat_s = {at_s}\n' for at_s in (1, 4, 7))
     text = '[campaign]\nname = "wipes"\nduration_s = 9\nvoters = 3\n[workload]\noperations_per_s = 5\n' + wipes
-    history = run_on_sim(parse_campaign_text(text), seed, checked=False).history
+    history = run_on_sim(parse_schedule(text), seed, checked=False).history
     *last_events, _ = {event.boot: event for event in history.events if event.board == "b2"}.values()
     connected = next(event for event in history.events if event.board == "b2" and event.kind == "connected")
     connected = replace(connected, sequence=5, now_ms=0, channel="mqtt")

@@ -8,7 +8,7 @@ from statistics import median
 import pytest
 from manual_examples import COMMANDS_TIMEOUT_S, code_blocks, run_commands, split_shell_commands
 
-pytestmark = [pytest.mark.long, pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)]
+pytestmark = [pytest.mark.long, pytest.mark.minutes, pytest.mark.timeout(COMMANDS_TIMEOUT_S + 60)]
 
 PAGE = Path(__file__).resolve().parents[3] / "docs" / "tutorials/measure-convergence.md"
 

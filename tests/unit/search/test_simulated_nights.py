@@ -111,6 +111,7 @@ def test_command_compares_two_nights_and_the_terminal_names_a_slow_board(run_nig
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(1800)
 def test_unchanged_nights_pass_and_a_catch_up_that_is_twice_as_slow_does_not(run_night, tmp_path):
     """Fifteen unchanged nights make 105 pairs, and ten slower ones 150 with them."""
@@ -139,6 +140,7 @@ def test_unchanged_nights_pass_and_a_catch_up_that_is_twice_as_slow_does_not(run
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(1800)
 def test_unchanged_hours_with_different_seeds_pass(run_night, tmp_path):
     (tmp_path / "night.toml").write_text(CAMPAIGN.format(duration_s=3600) + RANDOM_FAULTS)

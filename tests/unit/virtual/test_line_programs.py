@@ -32,6 +32,7 @@ model = "lin-kv"
 operations_per_s = {OPERATION_COUNT / duration_s}
 operation_timeout_s = 1
 full_s = {duration_s}
+further_round = false
 [[fault]]
 kind = "cut"
 select = ["b1"]
@@ -46,7 +47,6 @@ for_s = 0.2
     return run(read_campaign(path), load_rig("virtual"), 1, folder / "runs").document
 
 
-@pytest.mark.schedule_only
 def test_cut_kills_process_and_preserves_store(tmp_path: Path) -> None:
     boot_log = tmp_path / "lives"
     report = run_shell_program(

@@ -28,6 +28,7 @@ model = "{model}"
 operations_per_s = 80
 keys = 1
 full_s = 1.6
+further_round = false
 [[fault]]
 {fault}
 at_s = 0.1
@@ -49,7 +50,6 @@ for_s = 1.4
         ("txn-list-append", SPLIT, ("heartbeats",)),
     ],
 )
-@pytest.mark.schedule_only
 def test_shared_file_makes_link_fault_unproven(tmp_path, model, fault, arguments):
     check = check_faults(tmp_path, model, fault, *arguments)
     assert check["verdict"] == "unknown"

@@ -16,7 +16,7 @@ from brownout.history.fault_dates import Dated
 from brownout.measuring.metrics.figures import measure_run
 from counted_downtime import assert_downtimes_are_counted
 from register_nodes import write_node_campaign
-from sim_runner import parse_campaign_text, run_on_sim
+from sim_runner import parse_campaign_text, run_on_sim, without_further_round
 from thoroughness import quick_or_long
 
 CAMPAIGN = """
@@ -139,11 +139,10 @@ def test_lost_learner_causes_no_downtime_at_any_load(rate, seed):
 
 
 @pytest.mark.rest
-@pytest.mark.schedule_only
 def test_soak_asks_often_enough_within_the_budget_of_wear():
     """A decision costs a voter's journal at most 0.06 erases. The budget is a year's share of its 32 blocks."""
     duration_s = 150
-    history = run_on_sim(with_duration(load_campaign("soak"), duration_s)).history
+    history = run_on_sim(with_duration(without_further_round(load_campaign("soak")), duration_s)).history
     rows = measure_run(history).fault_rows(["during"])
     for name in ("log", "gossip"):
         assert median(row["during"]["outage"][name]["error_ms"] for row in rows) <= 400

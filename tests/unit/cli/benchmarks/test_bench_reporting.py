@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from brownout import load_campaign, load_rig, run
 from brownout.cli.benchmarks.reporting import write_repeated_run
 from brownout.measuring.metrics.run_database import RunDatabase
 from brownout.measuring.metrics.run_metrics import analyse_run
+from sim_runner import without_further_round
 
 
 @pytest.mark.rest
-@pytest.mark.schedule_only
-def test_tripled_run_has_triple_counts(tmp_path: Path, run_folder: Callable[[str, Path], Path]) -> None:
-    original = run_folder("chips", tmp_path)
+def test_tripled_run_has_triple_counts(tmp_path: Path) -> None:
+    original = run(without_further_round(load_campaign("chips")), load_rig("sim"), 1, tmp_path).folder
     with RunDatabase(original) as database:
         before = analyse_run(database)
     tripled = write_repeated_run(original, tmp_path / "thrice", 3 * before["events"])

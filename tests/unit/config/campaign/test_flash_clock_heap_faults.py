@@ -22,7 +22,7 @@ from brownout_node.core.errors import JournalError
 from brownout_node.core.node import Node
 from brownout_node.degraded import Degraded
 from brownout_node.storage.journal import Journal, format_genesis
-from sim_runner import parse_campaign_text
+from sim_runner import parse_campaign_text, parse_schedule, without_further_round
 
 SIM_RIG = load_rig("sim")
 
@@ -137,10 +137,9 @@ def test_failed_write_raises_and_keeps_old_value(failure_mode: str) -> None:
 
 
 @pytest.mark.rest
-@pytest.mark.schedule_only
 def test_board_degrades_and_recovers_under_memory_pressure() -> None:
     fault = "kind = 'pressure'\nselect = ['b2']\nat_s = 1\nfor_s = 2"
-    run = simulate(plan(campaign_with_fault(fault), SIM_RIG, 3), SIM_RIG)
+    run = simulate(plan(without_further_round(campaign_with_fault(fault)), SIM_RIG, 3), SIM_RIG)
     assert run.verdict == "valid"
     degraded_events = [event for event in run.history.events if event.kind == "degraded"]
     assert [(event.board, event.boot, event.fields["reason"]) for event in degraded_events] == [("b2", 1, "memory")]
@@ -288,9 +287,8 @@ def test_board_that_degrades_without_a_fault_is_invalid() -> None:
 
 
 @pytest.mark.rest
-@pytest.mark.schedule_only
 def test_restart_during_a_fault_does_not_prove_its_heal() -> None:
-    campaign = parse_campaign_text(
+    campaign = parse_schedule(
         "[campaign]\nname = 'w'\nduration_s = 14\nvoters = 3\n"
         "[[fault]]\nkind = 'worn'\nselect = ['b1']\nsectors = 1\nat_s = 2\nfor_s = 10"
     )

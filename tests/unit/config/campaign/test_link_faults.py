@@ -58,7 +58,7 @@ def single_fault_plan(kind: str) -> Plan:
     fault = f"kind = '{kind}'\nselect = ['b1']\nat_s = {AT_S}\nfor_s = {FOR_S}"
     fault += "\npercent = 50" if kind == "loss" else ""
     text = f"[campaign]\nname = 'r'\nduration_s = {DURATION_S}\nvoters = 3\n[[fault]]\n{fault}\n"
-    text += "[workload]\nclients = 1\noperations_per_s = 5.0\n"
+    text += "[workload]\nclients = 1\noperations_per_s = 5.0\nfurther_round = false\n"
     return plan(parse_campaign_text(text, "r.toml"), SIM_RIG, 1)
 
 
@@ -78,7 +78,6 @@ def records_by_stage(records: Sequence[FaultRecord]) -> dict[FaultStage, Any]:
 
 @pytest.mark.rest
 @pytest.mark.parametrize("kind", ["isolate", "loss", "roaming", "link_flap"])
-@pytest.mark.schedule_only
 def test_unreadable_counters_leave_fault_unproven_but_healed(kind: str) -> None:
     session, record, link = session_with_failing_links(single_fault_plan(kind), "counts")
     session.run()

@@ -19,7 +19,7 @@ from brownout.labs.simulated.runs import InMemoryRunRecorder, simulate
 from brownout.labs.simulated.testbed import SimTestbed
 from brownout.on_gateway.links.rule import LinkRule
 from brownout.verdicts import check_history
-from sim_runner import parse_campaign_text
+from sim_runner import parse_campaign_text, without_further_round
 
 pytestmark = pytest.mark.rest
 
@@ -92,9 +92,9 @@ def evidence_by_stage(records: Sequence[FaultRecord]) -> dict[FaultStage, Any]:
     return {record.stage: record.evidence for record in records}
 
 
-@pytest.mark.schedule_only
 def test_roaming_boards_disconnect_and_reconnect() -> None:
-    run = simulate(plan(campaign_with_fault("at_s = 1.0\nfor_s = 3.0\nselect = ['b1', 'b2']"), SIM_RIG, 1), SIM_RIG)
+    campaign = campaign_with_fault("at_s = 1.0\nfor_s = 3.0\nselect = ['b1', 'b2']")
+    run = simulate(plan(without_further_round(campaign), SIM_RIG, 1), SIM_RIG)
     assert run.verdict == "valid", run.document["checks"]
     evidence = evidence_by_stage(run.history.faults)
     assert evidence[FaultStage.PROVEN] == {"b1": {"link_gone": True}, "b2": {"link_gone": True}, "silent_s": 1.0}

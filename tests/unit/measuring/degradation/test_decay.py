@@ -151,6 +151,7 @@ def test_leak_is_named_with_its_board_its_sizes_and_the_time_until_the_journal_i
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(1800)
 def test_nineteen_of_twenty_decays_that_double_a_figure_are_named():
     nights = [plan_soak(seed, 300) for seed in range(60)]
@@ -162,6 +163,7 @@ def test_nineteen_of_twenty_decays_that_double_a_figure_are_named():
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(("duration_s", "count"), [(300, 40), (1800, 4)])
 def test_at_most_one_sound_night_in_twenty_gets_an_observation(duration_s, count):

@@ -54,7 +54,6 @@ def test_rumour_curve_and_residue_are_measured(tmp_path: Path) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", ["split-brain", "breaker"])
-@pytest.mark.schedule_only
 def test_simulated_run_yields_all_measurements(
     tmp_path: Path, name: str, simulated_run: Callable[..., Simulated]
 ) -> None:
@@ -66,7 +65,7 @@ def test_simulated_run_yields_all_measurements(
     for metric in ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "operation_put_ms"):
         interval = measurements["metrics"][metric]
         assert interval["low"] is interval["high"] is None and interval["count"] > 1, "one run has no interval"
-    assert {row["fault"] for row in measurements["faults"]} == {fault_record.id for fault_record in history.faults}
+    assert {row["fault"] for row in measurements["faults"]} == {fault["id"] for fault in history.plan["faults"]}
     for fault in measurements["faults"]:
         assert fault["during"]["outage"]["log"]["ms"] >= 0  # it may outlast its fault
     if name == "split-brain":

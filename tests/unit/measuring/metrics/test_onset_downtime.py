@@ -30,7 +30,7 @@ from brownout.output.report.convergence import (
 from brownout.verdicts import check_history
 from known_stalls import MANNERS, SOAK_LOAD, START_S, Draw, Stall, format_fault, simulate_draw
 from register_nodes import write_node_campaign
-from sim_runner import SIM_RIG, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, parse_campaign_text, parse_schedule, run_on_sim
 
 BOARDS = known_stalls.name_boards(3)
 MS = 1_000_000
@@ -135,11 +135,10 @@ def test_stall_of_the_next_fault_is_not_this_ones():
 
 @pytest.mark.rest
 @pytest.mark.parametrize("timeout_ms", [80, 380])
-@pytest.mark.schedule_only
 def test_onset_of_the_log_is_the_wait_for_a_dead_proposer(timeout_ms):
     timing = f"[timing]\nnotice_absence = 0\npropose_timeout_ms = {timeout_ms}\n"
     text = f"{LOG_CAMPAIGN}around_faults_per_s = 2.5\n{timing}{format_fault('cut', 2, 2)}"
-    history = run_on_sim(parse_campaign_text(text)).history
+    history = run_on_sim(parse_schedule(text)).history
     (row,) = check_history(history)["metrics"]["faults"]
     served = [one for one in history.operations if one.finished_ns and len(one.tried) == 1]
     waits_ms = [(one.finished_ns - one.invoked_ns) / MS for one in served]

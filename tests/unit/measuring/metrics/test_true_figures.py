@@ -32,11 +32,10 @@ from brownout.protocols.skeleton import create_starter_protocol
 from brownout.verdicts import build_metrics
 from generated_networks import draw_network_campaign
 from observed_runs import draw_kinds, generate_campaign, observe_run
-from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
+from sim_runner import SIM_RIG, find_check, parse_campaign_text, parse_schedule, run_on_sim
 from thoroughness import quick_or_long
 from true_figures import MS, Between, Downtime, Truth
 
-pytestmark = pytest.mark.schedule_only
 CAMPAIGN_COUNT = int(os.environ.get("BROWNOUT_CAMPAIGNS", quick_or_long(200, 1000)))
 BATCH_SIZE = 25
 TOLERANCE_MS = 15
@@ -538,7 +537,7 @@ operations_at_least = 1
 @pytest.mark.parametrize("duration_s", [3, 20])
 def test_convergence_deadline_counts_from_the_heal(duration_s):
     text = SPLIT_CAMPAIGN.replace("4.0", str(duration_s)) + LATE_CONVERGENCE
-    assert find_check(run_on_sim(parse_campaign_text(text), 2), "gossip")["verdict"] == "invalid"
+    assert find_check(run_on_sim(parse_schedule(text), 2), "gossip")["verdict"] == "invalid"
 
 
 @pytest.mark.rest
@@ -546,7 +545,7 @@ def test_convergence_deadline_counts_from_the_heal(duration_s):
 def test_progress_deadline_counts_from_the_heal(duration_s):
     text = SPLIT_CAMPAIGN.replace("4.0", str(duration_s)).replace('"gossip"', '"vote"').replace(', "b5"]', '], ["b5"]')
     text += "[timing]\nresend_ms = 5000\n[checks]\nprogress_within_s = 0.1"
-    check = find_check(run_on_sim(parse_campaign_text(text), 2), "liveness")
+    check = find_check(run_on_sim(parse_schedule(text), 2), "liveness")
     assert check["verdict"] == "invalid" and "after the last heal" in check["detail"]
 
 
@@ -585,7 +584,7 @@ def test_takeover_that_the_proposers_return_ends_is_a_lower_bound():
 )
 @pytest.mark.rest
 def test_full_is_a_refusal_only_from_a_board_that_has_stopped(tables, is_outage):
-    history = run_on_sim(parse_campaign_text(f'[campaign]\nname = "full"\nduration_s = 7\n{tables}'), 1).history
+    history = run_on_sim(parse_schedule(f'[campaign]\nname = "full"\nduration_s = 7\n{tables}'), 1).history
     full_count = sum(
         operation.status == "full" and operation.finished_ns is not None for operation in history.operations
     )

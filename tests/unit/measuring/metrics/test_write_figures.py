@@ -8,7 +8,7 @@ from statistics import median
 import pytest
 from brownout.measuring.comparing.run_summary import summarise_run
 from brownout.measuring.metrics.figures import measure_run
-from sim_runner import parse_campaign_text, run_on_sim
+from sim_runner import parse_schedule, run_on_sim
 
 CAMPAIGN = """
 fault = [
@@ -32,9 +32,8 @@ AFTERMATH_NS = 5 * 10**9
 
 @pytest.mark.rest
 @pytest.mark.parametrize("seed", range(1, 3))
-@pytest.mark.schedule_only
 def test_write_figures_are_the_medians_of_the_planted_latencies(seed):
-    history, random = run_on_sim(parse_campaign_text(CAMPAIGN), seed).history, Random(seed)
+    history, random = run_on_sim(parse_schedule(CAMPAIGN), seed).history, Random(seed)
     run = measure_run(history).run
     spans_ns = {fault.kind: run.span_ns(fault) for fault in run.outages}
 

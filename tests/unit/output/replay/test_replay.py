@@ -41,6 +41,7 @@ name = "twice-dark"
 duration_s = 6.0
 voters = 3
 [workload]
+further_round = false
 clients = 3
 operations_per_s = 25.0
 [[fault]]
@@ -116,7 +117,6 @@ def remove_checksums(folder: Path) -> Path:
 # The same.
 
 
-@pytest.mark.schedule_only
 def test_run_with_power_cuts_replays_faithfully(recorded_run: Path) -> None:
     loaded = recording.read_recording(recorded_run)
     replay = RunReplay(loaded)
@@ -271,7 +271,6 @@ def test_lost_write_is_reported_at_next_boot(tmp_path: Path) -> None:
     assert results[1].replayed == 0 and results[0].replayed == results[0].steps
 
 
-@pytest.mark.schedule_only
 def test_missing_recording_chunk_gives_unknown(
     recorded_run: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -149,6 +149,7 @@ def classify_case(case):
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("shard", range(SHARD_COUNT))
 def test_verdicts_match_ground_truth(shard):

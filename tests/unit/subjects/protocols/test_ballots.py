@@ -83,7 +83,6 @@ def test_votes_appear_in_report_and_live_page(
     assert 'name="group" value="votes" checked' in report
 
 
-@pytest.mark.schedule_only
 def test_byzantine_decisions_are_timed_and_counted(simulated_run: Callable[..., Simulated]) -> None:
     history = simulated_run("byzantine").history
     heights = {event.fields["height"] for event in history.events if event.kind == "byzantine_decided"}

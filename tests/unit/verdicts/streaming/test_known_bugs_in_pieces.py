@@ -28,7 +28,6 @@ def mark_case(name):
     return pytest.param(name, marks=pytest.mark.rest if name in QUICK_BUGS else pytest.mark.long)
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("name", [mark_case(bug.name) for bug in mutants.read_catalogue()])
 def test_known_bug_has_one_verdict_and_is_announced(name, tmp_path):
     paths = os.pathsep.join(map(str, (copy_firmware_with_bug(tmp_path / "firmware", name), *sys.path)))

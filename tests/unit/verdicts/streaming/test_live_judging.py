@@ -36,7 +36,7 @@ from long_campaigns import cut_at_random, iter_differences, look_out, record_run
 from patched_firmware import copy_and_patch_firmware, run_with_firmware
 from sim_runner import SIM_RIG, parse_campaign_text
 
-pytestmark = [pytest.mark.rest, pytest.mark.xdist_group("live judging"), pytest.mark.schedule_only]
+pytestmark = [pytest.mark.rest, pytest.mark.xdist_group("live judging")]
 
 MANY_FAULTS = """
 [campaign]
@@ -46,6 +46,7 @@ voters = 3
 [workload]
 operations_per_s = 2
 rumours_per_s = 1
+further_round = false
 [nemesis]
 kinds = ["cut", "split"]
 every_s = [0.5, 0.6]
