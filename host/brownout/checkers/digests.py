@@ -8,7 +8,7 @@ state stands still, and they must be equal on boards that hold the same updates.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence
 from functools import cache, partial
 from operator import itemgetter
@@ -16,7 +16,7 @@ from operator import itemgetter
 from ..config.campaign.network import abbreviate_boards
 from ..consistency.workloads.model import end_time_ns
 from ..history.finding_kinds import FindingKind, Remedy
-from ..history.held_versions import DIGESTS, HELD_KIND, OWN
+from ..history.held_versions import DIGESTS, HELD_KIND, OWN, list_odd_boards
 from ..history.manifest import FinalDigests
 from ..history.types import Check
 from ..protocols.programs.lines import LEADS_EVENT
@@ -257,9 +257,8 @@ def _check_group_agrees(
 
 def _find_divergent_boards(states: Mapping[str, Hashable]) -> tuple[str, list[str]]:
     """The first board with the commonest state, and all that hold another."""
-    (common_state, _), *_ = Counter(states.values()).most_common(1)
-    reference_board = min(board for board in states if states[board] == common_state)
-    return reference_board, [board for board in sorted(states) if states[board] != common_state]
+    odd_boards = sorted(list_odd_boards(states))
+    return min(board for board in states if board not in odd_boards), odd_boards
 
 
 def _name_difference(reference_board: str, boards: Sequence[str]) -> str:

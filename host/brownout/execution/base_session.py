@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import asdict
 from datetime import datetime, timedelta
 from functools import cache, partial
-from typing import Any, Protocol, Self, runtime_checkable
+from typing import Any, Protocol, Self, TypeVar, runtime_checkable
 
 from ..config.campaign.planner import Plan
 from ..config.campaign.slow_boots import SwitchTime, with_boot_pauses
@@ -48,6 +48,7 @@ TICK_S = 0.2  # how often a long wait looks after the live judging
 MAX_PHASE_ATTEMPTS = 3  # a closing phase that a mishap has disturbed begins again
 FINAL_HEALING = "the final healing"
 MIN_ANNOUNCED_S = 60.0  # a run says when it will end, unless that is sooner than this
+Result = TypeVar("Result")
 
 
 @cache
@@ -419,16 +420,18 @@ class BaseSession:
         if self.record.phase < RunPhase.HEALED:
             self.on_tick(self)
 
-    def outlast_mishaps(self, phase: Callable[[], object]) -> None:
+    def outlast_mishaps(self, phase: Callable[[], Result]) -> Result:
         """Runs a closing phase while all is calm. If a mishap disturbs it, the boards get their whole time again."""
-        for attempt in range(1, MAX_PHASE_ATTEMPTS + 1):
+        attempt = 0
+        while True:
+            attempt += 1
             self.watch.look()
             if obstacle := self.watch.obstacle:
                 self.progress(f"waiting, since {obstacle}", 1, 1)
             self._wait_while(lambda: not self.watch.is_calm)
             started_ns, error = self.testbed.now_ns(), None
             try:
-                phase()
+                result = phase()
             except (RigError, queue.Empty) as raised:  # the latter: clients that a stall has held up
                 error = raised
             self.record.confirm()  # Without a record no request was sent, so the phase has shown nothing.
@@ -436,7 +439,7 @@ class BaseSession:
             if self.watch.calm_since_ns() <= started_ns or attempt == MAX_PHASE_ATTEMPTS:
                 if error is not None:
                     raise error
-                return
+                return result
 
     def _with_boot_pauses(self) -> Plan:
         """If switches or boots are slow, the plan gets a pause after each fault that restarts boards."""

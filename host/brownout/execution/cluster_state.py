@@ -13,6 +13,7 @@ from functools import partial
 from brownout_node.core import schema
 
 from ..errors import UsageError
+from ..history.held_versions import list_odd_boards
 from ..history.types import DELIVERY_NS, BoardEvent, Operation
 from ..protocols.registry import CHANGE, EVENT_ROLES, HOLDS, LEADER_EVENTS, custom_protocols, filter_protocols
 from ..protocols.votes import DECISION, PROPOSAL
@@ -307,11 +308,11 @@ class ClusterState:
         def has_converged() -> bool:
             if not all(self._has_reported_write(write) for write in expected_writes):
                 return False
-            digest_sets = [
-                {self._current_digest(protocol, board, period_ms, trusts_silence) for board in names}
-                for protocol in self._converging_protocols
-            ]
-            return all(len(digests) == 1 and None not in digests for digests in digest_sets)
+            for protocol in self._converging_protocols:
+                digests = {board: self._current_digest(protocol, board, period_ms, trusts_silence) for board in names}
+                if not digests or None in digests.values() or list_odd_boards(digests):
+                    return False
+            return True
 
         return self.wait_until(has_converged, timeout_s)
 

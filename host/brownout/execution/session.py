@@ -1,7 +1,7 @@
 """Carries out a run of replicas: boards that serve Brownout's clients, and report their state as events.
 
-base_session.py has the order of a run. This adds the clients, the watch for mishaps, the waits for progress and for
-equal states, and the closing examination.
+base_session.py has the order of a run. This adds the clients, the watch for mishaps, the waits of ending/, and the
+closing examination.
 """
 
 from __future__ import annotations
@@ -10,18 +10,18 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
 from functools import cached_property, partial
 from itertools import islice
-from typing import Any, Protocol
+from typing import Any
 
 from brownout_node.core import schema
 
 from ..config.campaign.further_round import FurtherHeal
 from ..config.campaign.planner import Plan
 from ..config.campaign.record_size import is_long_plan
-from ..config.campaign.workload import AFTERMATH_S, IDLE_POLL_FACTOR, WorkloadPlan
+from ..config.campaign.workload import WorkloadPlan
 from ..config.faults.planned import PlannedFault
 from ..config.rig.file import Rig
 from ..consistency.protocols import ProtocolModels
-from ..consistency.protocols.model import Circumstances, list_answering_boards
+from ..consistency.protocols.model import Circumstances
 from ..consistency.workloads import MODELS
 from ..consistency.workloads.groups import group_operations, list_own_operations
 from ..contracts import Progress
@@ -39,37 +39,32 @@ from ..history.types import (
     FaultRecord,
     FaultStage,
     Operation,
-    Outcome,
 )
-from ..protocols.operations import GOSSIP_OPERATIONS
 from ..protocols.registry import (
     filter_protocols,
-    operation_definition,
     protocols_reporting_digests,
     single_board_config,
 )
 from ..subject_table import SubjectPart
-from .base_session import POLL_INTERVAL_S, BaseSession, SessionTestbed, WearingBoards
+from .base_session import BaseSession, WearingBoards
 from .clients import Workload
-from .closing_requests import choose_closing_keys
-from .cluster_state import DIGEST_PERIOD_MS, PROBE_PERIOD_MS, probe_periods
+from .ending.answer_log import AnswerLog
+from .ending.waits import ClosingWaits, find_agreement_limit_s, has_log, read_digest_period_ms
 from .examination import BoardRoles, ClosingExamination, describe_cluster, describe_deletion_test, is_examination_due
 from .faults.injector import FaultInjector
 from .load.wire import WireFormat
 from .quiet.agreement import Agreement, ReportedAgreement
 from .quiet.further_round import run_further_round
-from .quiet.heals import DEADLINE_MARGIN_S, HealWatch
+from .quiet.heals import HealWatch
+from .replica_testbed import ReplicaTestbed
 from .resumption import Resumption
 from .run_record import RunRecord, RunRecorder
 from .script.client_script import ClientScriptInjector
-from .start_and_end import StartAndEnd, StepObserver
+from .start_and_end import StartAndEnd
 from .steps.clients import LedWorkload
 from .steps.injector import StepInjector
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
 
-POST_HEAL_LOAD_S = 2.5  # how long the load goes on after the last heal
-POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, after a further round, or if the load is only a trickle after `full_s`
-COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
 RECALL_BATCH_SIZE = 1000
 EXAMINING = "final reads"  # the phase that `progress` is told of
 FURTHER_ROUND = "further round"
@@ -79,19 +74,6 @@ FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 def cluster_id_for_seed(seed: int) -> int:
     """The cluster number of a run. It is in every message, so that boards can reject those of another run."""
     return seed % 0x7FFFFFFF + 1
-
-
-class ReplicaTestbed(SessionTestbed, Protocol):
-    """The testbed of boards that serve Brownout's clients."""
-
-    described: dict[str, dict[str, str]]  # board -> firmware file -> its hash, as the board reported it
-
-    @property
-    def state_observer(self) -> StepObserver | None:
-        """Only the simulator can look into its boards, and does so only if the campaign's check needs it."""
-
-    def custom_protocol_digests(self) -> dict[str, dict[str, str]]:
-        """For users' own protocols: protocol -> board -> the last digest of its state that the board reported."""
 
 
 class ClientsPart(SubjectPart):
@@ -129,11 +111,7 @@ class RunSession(BaseSession):
         self._has_converged = False  # by the boards' own digests
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
         self._heal_watch: HealWatch | None = None
-        self._has_progressed = False  # in the last wait for that
-        self.ok_count = 0  # operations that were answered with ok
-        self._last_served_ns = -1  # when the latest operation began that has shown progress
-        self._answering_boards: set[str] = set()
-        self._last_gossip_writes: dict[str, Operation] = {}  # board -> its last successful gossip operation
+        self.answers = AnswerLog()
         self.prepare_closing()
 
     def prepare_closing(self) -> None:
@@ -143,14 +121,7 @@ class RunSession(BaseSession):
         self.manifest[EXAMINATION_KEY] = {"cluster": asdict(self._cluster), "is_due": is_due}
         self.manifest[EXAMINATION_KEY] |= describe_deletion_test(plan, self._cluster)
         self._declare_own_operations()
-        self._awaited_writes: set[str] = set()  # without an examination, one of these has to show progress
-        if not is_due and (plan.workload.get("until_served") or not plan.workload.get("operations")):
-            load = WorkloadPlan.from_json(plan.workload)
-            names = choose_closing_keys(load) if load.operations else load.mix
-            self._awaited_writes = {name for name in names if operation_definition(name).is_write}
-        self._serves_only_gossip = all(
-            entry["operation"] in GOSSIP_OPERATIONS for entry in plan.workload.get("operations", ())
-        )
+        self.answers.expect(plan, has_examination=bool(is_due))
 
     def _declare_own_operations(self) -> None:
         """Stores what a user's operations say about themselves, since a stored run is judged without their code."""
@@ -165,13 +136,12 @@ class RunSession(BaseSession):
     def initial_manifest(self) -> dict[str, Any]:
         digest_protocols = ClientsPart.of(self.plan.subject).list_digest_protocols(self.plan.protocols)
         converging = list(filter_protocols(lambda row: row.same, digest_protocols))
-        has_log = bool(filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols))
         return {
             **super().initial_manifest(),
             **({DIGEST_CHANGES_KEY: list(digest_protocols)} if digest_protocols else {}),
             **({CONVERGING_KEY: converging} if converging else {}),
             **({"runs_as_written": True} if self.plan.workload.get("operations") else {}),
-            **({"has_short_vote": True} if has_log else {}),
+            **({"has_short_vote": True} if has_log(self.plan) else {}),
         }
 
     def on_boards_up(self) -> None:
@@ -268,7 +238,7 @@ class RunSession(BaseSession):
             workload.final_read_purpose = CLOSING
             self.run_final_reads(workload)
         examination.examine_protocols(self._models, self._has_converged)
-        self.outlast_mishaps(self._wait_for_missing_events)
+        self.outlast_mishaps(self._waits.wait_for_missing_events)
         self.manifest[EXAMINATION_KEY] = record | examination.to_json()
         self.progress(EXAMINING, 1, 1)
 
@@ -341,7 +311,7 @@ class RunSession(BaseSession):
             injector.patient_faults = frozenset(self.plan.random_faults)
         quiet_heals = self.plan.quiet_heals
         if (quiet_heals or self.plan.further_round) and not self.runs_step_by_step:
-            limit_s, missed_heals = self._find_agreement_limit_s(), self.manifest.setdefault("missed_heals", [])
+            limit_s, missed_heals = find_agreement_limit_s(self.plan), self.manifest.setdefault("missed_heals", [])
             self._heal_watch = HealWatch(
                 workload.loop, injector, self.watch_agreement(), limit_s, self._list_survivors, missed_heals
             )
@@ -363,12 +333,11 @@ class RunSession(BaseSession):
         # The schedule gets its whole aftermath first, so that the round changes none of its metrics.
         if injector.lasting:
             self._close_roster()
-        self.outlast_mishaps(self._wait_for_any_progress)
-        if not self._has_progressed:
+        if not self.outlast_mishaps(self._waits.wait_for_any_progress):
             return
         self.manifest.setdefault("further_from_ns", self.testbed.now_ns())
         self.record.write_manifest(self.manifest)
-        self.outlast_mishaps(self._wait_for_each_operation)
+        self.outlast_mishaps(self._waits.wait_for_each_operation)
         if self.workload.unserved.dead_names:
             return
         wait_for_boards = partial(self._wait_for_boards, injector)
@@ -390,34 +359,13 @@ class RunSession(BaseSession):
     def _reported_agreement(self) -> ReportedAgreement:
         return self.watch_reports()
 
-    def _wait_until_agreed(self, limit_s: float) -> None:
-        """Waits until the survivors have all that any of them holds now, in the states in which they promise that."""
-        agreement, deadline_ns = self._reported_agreement, self.testbed.now_ns() + (limit_s + DEADLINE_MARGIN_S) * 1e9
-        agreement.begin(self._survivors)
-        while any(map(agreement.is_promised, agreement.find_lag(self._survivors))):
-            if self.testbed.now_ns() >= deadline_ns:
-                return
-            self.testbed.clock.sleep(POLL_INTERVAL_S)
-
     def watch_reports(self) -> ReportedAgreement:
         board_ids = {board.name: board.board for board in self.plan.boards}
         height_fields, converging = find_height_fields(vars(self.plan)), self.manifest.get(CONVERGING_KEY, ())
-        period_ms = self._digest_period_ms
+        period_ms = read_digest_period_ms(self.plan)
         agreement = ReportedAgreement(self.testbed.cluster_state, board_ids, height_fields, converging, period_ms)
         self.testbed.telemetry.subscribe(agreement.on_events, with_earlier=True)
         return agreement
-
-    @property
-    def _digest_period_ms(self) -> int:
-        return int(self.plan.timing.get("digest_period_ms", DIGEST_PERIOD_MS))
-
-    def _find_agreement_limit_s(self) -> float:
-        """The longest of the deadlines by which the checks want the boards to have caught up."""
-        limit_s = float(self.plan.checks["converge_within_s"])
-        if not filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
-            return limit_s
-        idle_poll_s = IDLE_POLL_FACTOR * int(single_board_config(self.plan.timing).fetch_period_ms) / 1e3
-        return max(limit_s, float(self.plan.checks["progress_within_s"]) + idle_poll_s)
 
     def create_step_injector(self, workload: LedWorkload, start_ns: int) -> StepInjector:
         cluster = cluster_id_for_seed(self.plan.seed)
@@ -427,163 +375,34 @@ class RunSession(BaseSession):
         return injector
 
     def _on_operation_complete(self, operation: Operation) -> None:
-        is_progress = not operation.purpose and (
-            not self._awaited_writes or operation.operation in self._awaited_writes
-        )
-        self.ok_count += operation.outcome is Outcome.OK and is_progress
-        needs_cluster = operation.operation not in GOSSIP_OPERATIONS or self._serves_only_gossip
-        if is_progress and needs_cluster and operation.status in ("ok", "mismatch"):
-            self._last_served_ns = max(self._last_served_ns, operation.invoked_ns)
-        if operation.outcome is Outcome.OK and operation.operation in GOSSIP_OPERATIONS:
-            self._last_gossip_writes[operation.board] = operation
-        self._answering_boards.update(list_answering_boards(operation))
+        self.answers.add(operation)
         self.record.append_operation_complete(operation)
 
+    @property
+    def _waits(self) -> ClosingWaits:
+        """Made anew each time, since a session that writes its plan as it goes replaces plan and cluster."""
+        return ClosingWaits(
+            self.plan,
+            self.testbed,
+            self.workload,
+            self._cluster,
+            self.answers,
+            self.manifest,
+            self.progress,
+            list_survivors=lambda: self._survivors,
+            get_agreement=lambda: self._reported_agreement,
+            has_slow_steps=self.has_slow_steps,
+        )
+
     def wait_for_progress(self) -> None:
-        self._wait_for_any_progress()
-        self._wait_for_each_operation()
-
-    def _wait_for_each_operation(self) -> None:
-        """Asks for each of a user's operations that was not served since the last heal, unless a script rules."""
-        load, plan = self.workload.plan, self.plan
-        if plan.steps or not (load.until_served if load.operations else load.has_load):
-            return
-        keys = choose_closing_keys(load)
-        specs = map(self.workload.loop.operation_spec, self.manifest.get("watched_operations", ()))
-        due_specs = (spec for spec in specs if has_quorum(plan, self._survivors, spec.needs))
-        names = [spec.name for spec in due_specs if (spec.name in keys if load.operations else not spec.after)]
-        self.workload.unserved.ask(names, keys, float(plan.checks["progress_within_s"]) + DEADLINE_MARGIN_S)
-        while self.workload.unserved.is_asking:
-            self.testbed.clock.sleep(POLL_INTERVAL_S)
-
-    def _wait_for_any_progress(self) -> None:
-        """Waits for progress after the last heal, for up to `progress_within_s`, then lets the load run on."""
-        if "ended_early" in self.manifest and not (self.plan.faults or self.workload.plan.has_load):
-            return  # there is nothing to recover from, and no client
-        timeout_s = float(self.plan.checks["progress_within_s"])
-        cluster_state = self.testbed.cluster_state
-        self.progress("waiting for progress", 0, 1)
-        self.workload.note_last_heal()  # some faults are never recorded as healed
-        is_until_served = self.workload.plan.until_served and self.workload.plan.operations
-        if is_until_served and not (self.workload.plan.is_brief or self.plan.steps):
-            self._wait_before_closing_requests()
-        since_ns = self.testbed.now_ns()
-        if is_until_served:
-            self.workload.go_on_after_script()
-        if filter_protocols(lambda row: row.acts_as == "vote", self.plan.protocols):
-            height = cluster_state.decided_height
-            cluster_state.wait_until(lambda: cluster_state.decided_height > height, timeout_s)
-            # The load may all go to a user's protocol beside the log.
-            has_served = cluster_state.decided_height > height or self._last_served_ns >= since_ns
-            self._has_progressed = has_served or not self.workload.plan.operations_per_s
-        elif self.workload.plan.has_load and not is_until_served:
-            initial_ok_count, deadline_ns = self.ok_count, self.testbed.now_ns() + int(timeout_s * 1e9)
-            while self.ok_count == initial_ok_count and self.testbed.now_ns() < deadline_ns:
-                self.testbed.clock.sleep(POLL_INTERVAL_S)
-            self._has_progressed = self.ok_count > initial_ok_count
-        if is_until_served:
-            self._wait_until_served(since_ns, since_ns + int(timeout_s * 1e9))
-        self._wait_for_first_answers(since_ns + int(timeout_s * 1e9))
-        has_had_aftermath = "further_from_ns" in self.manifest
-        if filter_protocols(lambda row: row.slow, self.plan.protocols):
-            self.testbed.clock.sleep(POST_HEAL_LOAD_S)
-        elif not is_until_served:
-            is_short = has_had_aftermath or self.plan.workload.get("full_s")
-            self.testbed.clock.sleep(POST_HEAL_TRICKLE_S if is_short else POST_HEAL_LOAD_S)
-        if self.workload.plan.around_faults_per_s and not has_had_aftermath:  # the last fault gets all of it too
-            self.testbed.clock.sleep(max(0.0, AFTERMATH_S - (self.testbed.now_ns() - since_ns) / 1e9))
-        self.progress("waiting for progress", 1, 1)
-
-    def _wait_before_closing_requests(self) -> None:
-        """They would bring a board up to date that has missed one of the script's writes, and so hide that."""
-        if self.has_slow_steps:
-            self.testbed.clock.sleep(2 * POLL_INTERVAL_S)  # the events of the last write may be on their way
-        self._wait_until_agreed(self._find_agreement_limit_s())
-
-    def _wait_for_first_answers(self, deadline_ns: int) -> None:
-        """Aims a random load at each board of a user's protocol that has never answered, until it does.
-
-        Otherwise a short campaign would end before `answers` can tell a slow board from one that ignores its clients.
-        """
-        load = self.workload.plan
-        if not self._cluster.own_operations or not load.has_load or load.operations or load.is_brief:
-            return
-        for board in self._survivors:
-            while board not in self._answering_boards and self.testbed.now_ns() < deadline_ns:
-                self.workload.prefer_board(board)
-                self.testbed.clock.sleep(POLL_INTERVAL_S)
-        self.workload.prefer_board(None)
-
-    def _wait_until_served(self, since_ns: int, deadline_ns: int) -> None:
-        """Waits for the success of an operation that began at `since_ns` or later."""
-        while self._last_served_ns < since_ns and self.testbed.now_ns() < deadline_ns:
-            self.testbed.clock.sleep(POLL_INTERVAL_S)
+        self._waits.wait_for_any_progress()
+        self._waits.wait_for_each_operation()
 
     def collect_final_events(self) -> None:
         """Waits until all boards have caught up and converged, and no missing event can still arrive."""
-        testbed, cluster_state = self.testbed, self.testbed.cluster_state
-        timeout_s = float(self.plan.checks["converge_within_s"])
-        calm_until_ns = testbed.now_ns() + int(self._start_and_end.closing_calm_s * 1e9)
-        self.progress("collecting", 0, 3)
-        cluster_state.wait_for_height(self._survivors, cluster_state.decided_height, timeout_s)
-        self.progress("collecting", 1, 3)
-        period_ms = self._digest_period_ms
-        self._has_converged = cluster_state.wait_for_equal_digests(
-            self._survivors,
-            timeout_s + period_ms / 1e3,
-            period_ms=period_ms,
-            writes=[write for board, write in self._last_gossip_writes.items() if board in self._survivors],
-        )
-        # A board that was wrongly declared dead is cleared by its next probe.
-        period_count = probe_periods(len(testbed.names) + 1, bool(self.plan.timing.get("random_order")))
-        probe_rounds_s = period_count * int(self.plan.timing.get("probe_period_ms", PROBE_PERIOD_MS)) / 1000
-        lost_numbers = {self._cluster.numbers[board] for board in self._cluster.lost_boards}
-        cluster_state.wait_for_all_alive(self._survivors, max(timeout_s, probe_rounds_s), lost_numbers)
-        # Some protocols report board-local state after each boot; wait for those reports.
-        if filter_protocols(lambda row: row.holds, self.plan.protocols):
-            cluster_state.wait_for_account_reports(self._survivors, timeout_s)
-        self._wait_for_equal_custom_digests(timeout_s)
-        while testbed.now_ns() < calm_until_ns:
-            testbed.clock.sleep(POLL_INTERVAL_S)
-        self.progress("collecting", 2, 3)
-        self._wait_for_missing_events()
+        self._has_converged = self._waits.wait_for_convergence(self._start_and_end.closing_calm_s)
+        self._waits.wait_for_missing_events()
         self.progress("collecting", 3, 3)
-
-    def _wait_for_missing_events(self) -> None:
-        testbed = self.testbed
-        testbed.wait_for_held_events()
-        testbed.clock.sleep(POLL_INTERVAL_S)  # the events of the last operation are still on their way
-        deadline_ns = testbed.now_ns() + int(COLLECT_TIMEOUT_S * 1e9)
-        while not testbed.telemetry.is_complete() and testbed.now_ns() < deadline_ns:
-            testbed.clock.sleep(POLL_INTERVAL_S)
-        testbed.check_standing()
-
-    def _wait_for_equal_custom_digests(self, timeout_s: float) -> None:
-        """Waits for equal digests in protocols that promise to converge, and records the digests."""
-        testbed, since_ns = self.testbed, self.testbed.now_ns()
-        converging_protocols = filter_protocols(lambda row: row.same, self.plan.protocols)
-        digests = self._read_survivors_digests()
-        while any(len({*digests.get(name, {}).values()}) > 1 for name in converging_protocols):
-            if testbed.now_ns() - since_ns >= int(timeout_s * 1e9):
-                # If the state has gone on changing, its latest updates have yet to get their time.
-                if self._reported_agreement.own_change_ns > since_ns:
-                    self._wait_until_agreed(timeout_s)
-                    digests = self._read_survivors_digests()
-                break
-            testbed.clock.sleep(POLL_INTERVAL_S)
-            digests = self._read_survivors_digests()
-        if digests:
-            self.manifest["digests"] = {
-                name: {"same": name in converging_protocols, "boards": board_digests}
-                for name, board_digests in digests.items()
-            }
-
-    def _read_survivors_digests(self) -> dict[str, dict[str, str]]:
-        lost_boards = set(self._cluster.lost_boards)
-        return {
-            name: {board: digest for board, digest in digests.items() if board not in lost_boards}
-            for name, digests in self.testbed.custom_protocol_digests().items()
-        }
 
     def describe_boards(self) -> dict[str, Any]:
         """The boards' versions and firmware files, and the testbed's own entries."""

@@ -7,8 +7,9 @@ The boards agree once each running board has all that any of them had when a fau
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any
+from collections import Counter
+from collections.abc import Hashable, Mapping
+from typing import Any, TypeVar
 
 from ..protocols.registry import filter_protocols, vote_steps_by_event
 from ..protocols.votes import DECISION, HEIGHT_SUBJECT
@@ -23,6 +24,7 @@ MIRROR_WRITE_KINDS = ("incremented", "added", "assigned")
 MIRROR_VECTOR_KIND = "mirror_seen"
 MIRROR_KINDS = (*MIRROR_WRITE_KINDS, "mirrored", MIRROR_VECTOR_KIND)
 HeightFields = Mapping[str, tuple[str, int]]  # event -> a field, and what to add to it
+Board = TypeVar("Board", str, int)  # its name or its number
 
 
 def find_height_fields(plan: Mapping[str, Any]) -> HeightFields:
@@ -59,3 +61,11 @@ def read_kind(key: str) -> str:
 def read_store_version(fields: Mapping[str, Any], board_id: int) -> tuple[int, int]:
     """For an event of the gossip store, from that board."""
     return fields["stamp"], fields.get("writer", board_id)
+
+
+def list_odd_boards(digests: Mapping[Board, Hashable]) -> list[Board]:
+    """The boards whose digest is not the commonest one. Empty if the boards agree."""
+    if len(set(digests.values())) <= 1:
+        return []
+    ((usual_digest, _count),) = Counter(digests.values()).most_common(1)
+    return [board for board, digest in digests.items() if digest != usual_digest]

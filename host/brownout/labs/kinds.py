@@ -23,7 +23,7 @@ from .lab import Lab, LabSetup
 
 if TYPE_CHECKING:
     from ..config.campaign.planner import Plan
-    from ..execution.session import ReplicaTestbed
+    from ..execution.replica_testbed import ReplicaTestbed
     from .simulated.network import NetworkNoise
 
 DoctorCheck = tuple[str, Callable[[], str]]  # a check of `rig doctor`: its name, and a function that may raise RigError

@@ -6,14 +6,14 @@ The figures are computed afterwards, and set aside a catch-up that this has not 
 from __future__ import annotations
 
 import threading
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from typing import Any, Protocol
 
 from brownout_node.core import schema
 
 from ...history import held_versions
-from ...history.held_versions import DIGESTS, LOG, MIRROR, OWN, STORE
+from ...history.held_versions import DIGESTS, LOG, MIRROR, OWN, STORE, list_odd_boards
 from ...history.types import BoardEvent
 from ..cluster_state import DIGEST_PERIOD_MS, ClusterState
 
@@ -194,11 +194,10 @@ class ReportedAgreement:
         odd_boards: set[str] = set()
         all_digests = self._cluster_state.custom_digests()
         for digests in (all_digests.get(protocol, {}) for protocol in self._digest_protocols):
-            if len({digests.get(board) for board in boards}) <= 1:
+            if not list_odd_boards({board: digests.get(board) for board in boards}):
                 continue
             for group in self._group_by_own_updates(boards):
-                ((usual_digest, _count),) = Counter(map(digests.get, group)).most_common(1)
-                odd_boards.update(board for board in group if digests.get(board) != usual_digest)
+                odd_boards.update(list_odd_boards({board: digests.get(board) for board in group}))
         return sorted(odd_boards)
 
     def _group_by_own_updates(self, boards: Collection[str]) -> Iterable[list[str]]:

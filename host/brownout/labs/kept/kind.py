@@ -16,7 +16,7 @@ from ..virtual.kind import VirtualKind
 from ..virtual.lab import VirtualLab
 
 if TYPE_CHECKING:
-    from ...execution.session import ReplicaTestbed
+    from ...execution.replica_testbed import ReplicaTestbed
 
 
 class PersistentKind(FlashedLabKind):

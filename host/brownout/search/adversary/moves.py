@@ -100,7 +100,7 @@ class Moves:
     @property
     def served_count(self) -> int:
         """How many requests have succeeded."""
-        return self._session.ok_count
+        return self._session.answers.ok_count
 
     @property
     def request_count(self) -> int:

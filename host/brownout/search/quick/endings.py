@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from ...config.campaign.planner import progress_needs
 from ...execution.load.wire import STATUS_NAMES
+from ...history.held_versions import list_odd_boards
 from ...history.types import Operation
 from ...protocols.operations import DATA_ANSWERS, NEEDS_ALL, NEEDS_NONE, ClientOperation, numbered_keys
 from ...protocols.registry import PROTOCOLS
@@ -245,9 +246,8 @@ class Ending:
         def is_agreed() -> bool:
             nonlocal failed_ms
             for name in self._converging if len(groups) == 1 else ():
-                first, *others = (cluster.nodes[board].protocol(name) for board in cluster.boards)
-                digest = first.digest()
-                if any(other.digest() != digest for other in others):
+                digests = {board: bytes(cluster.nodes[board].protocol(name).digest()) for board in cluster.boards}
+                if list_odd_boards(digests):
                     return False
             if cluster.rules.eventually is None:
                 return True

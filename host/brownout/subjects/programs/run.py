@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from ...config.rig.file import Rig
 from ...execution.load.wire import ChunkedWireFormat, JsonWireFormat, WireFormat
-from ...execution.session import ClientsPart, ReplicaTestbed
+from ...execution.replica_testbed import ReplicaTestbed
+from ...execution.session import ClientsPart
 from ...labs.kinds import RunSetup, lab_kind_for
 from ...labs.run_part import RunPart
 from .subject import Programs

@@ -12,7 +12,8 @@ from ...config.campaign.slow_boots import restarts_boards
 from ...config.rig.file import Rig
 from ...execution.base_session import BaseSession
 from ...execution.load.wire import WireFormat
-from ...execution.session import ClientsPart, ReplicaTestbed
+from ...execution.replica_testbed import ReplicaTestbed
+from ...execution.session import ClientsPart
 from ...labs.kinds import RunSetup, lab_kind_for
 from ...labs.run_part import RunPart
 from .subject import CUT_KINDS, LINK_KINDS, Servers
