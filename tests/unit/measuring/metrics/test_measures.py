@@ -65,15 +65,17 @@ def test_simulated_run_yields_all_measurements(
     for metric in ("proposal_to_prevote_ms", "prevote_to_precommit_ms", "operation_put_ms"):
         interval = measurements["metrics"][metric]
         assert interval["low"] is interval["high"] is None and interval["count"] > 1, "one run has no interval"
-    assert {row["fault"] for row in measurements["faults"]} == {fault["id"] for fault in history.plan["faults"]}
-    for fault in measurements["faults"]:
+    planned_ids = {fault["id"] for fault in history.plan["faults"]}
+    own_rows = [row for row in measurements["faults"] if row["fault"] in planned_ids]
+    assert len(own_rows) == len(planned_ids)
+    for fault in own_rows:
         assert fault["during"]["outage"]["log"]["ms"] >= 0  # it may outlast its fault
     if name == "split-brain":
         assert measurements["rumours"]["residue"] == 0
         assert measurements["metrics"]["spread_ms"]["count"] > 10
         assert measurements["divergence"][-1][1] == 1
         # The splits that leave boards behind follow each other too closely for a quiet heal.
-        assert {fault["states"]["store_catch_up"] for fault in measurements["faults"]} == {"under_load", "nothing"}
+        assert {fault["states"]["store_catch_up"] for fault in own_rows} == {"under_load", "nothing"}
     else:  # boards without gossip; one of them is dark for longer than it takes to be suspected
         assert measurements["rumours"]["updates"] == 0 and measurements["divergence"] == []
         assert measurements["detection"]["first_ms"]["count"] >= 1

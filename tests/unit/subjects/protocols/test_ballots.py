@@ -88,7 +88,10 @@ def test_byzantine_decisions_are_timed_and_counted(simulated_run: Callable[..., 
     heights = {event.fields["height"] for event in history.events if event.kind == "byzantine_decided"}
     assert compute_coverage(history)["heights"] == len(heights) > 100
     summary = compute_metrics(history)
-    assert summary["decision_ms_on_the_proposers_clock"]["count"] > 0.9 * len(heights)
+    # The metrics of the whole run end where its further round begins.
+    decisions = (event for event in history.events if event.kind == "byzantine_decided")
+    timed = {event.fields["height"] for event in decisions if event.received_ns < history.manifest["further_from_ns"]}
+    assert summary["decision_ms_on_the_proposers_clock"]["count"] > 0.9 * len(timed)
     assert summary["decision_ms_on_the_proposers_clock"]["p50"] < 50
 
 
