@@ -98,7 +98,7 @@ class LogFailureFinder:
 
     def __init__(self) -> None:
         self._boots = [LoggedBoot(1, is_first=True)]
-        self._has_started = False
+        self._has_board_output = False  # a start, or any line that is not the terminal's own
         self._last_time_s: float | None = None
         self._banner_line = 0  # of a start that has not printed its reset reason yet
         self._is_rom_loading = False  # the last line was the ROM's, about a part of the boot loader
@@ -126,6 +126,7 @@ class LogFailureFinder:
             return
         if not is_start_line(text) and not systems.BOOT_LOADER_LINES.search(text):
             boot.application_lines.append(_NUMBER_PATTERN.sub("0", text[:200]))
+            self._has_board_output = self._has_board_output or not symptoms.TERMINAL_LINE.match(text[:200])
 
     def _update_boot_duration(self, text: str, time_s: float | None) -> None:
         if time_s is None and (uptime := _UPTIME_PATTERN.match(text)):
@@ -153,11 +154,11 @@ class LogFailureFinder:
 
     def _start_boot(self, line_number: int) -> None:
         previous = self._boots[-1]
-        is_first = (
-            not self._has_started or previous.is_flashed or (previous.is_first and not previous.application_lines)
-        )
+        # A log may begin in the middle of a boot. That is a boot too, so the next one is not the first.
+        has_run = self._has_board_output and bool(previous.application_lines)
+        is_first = previous.is_flashed or (previous.is_first and not has_run)
         self._boots.append(LoggedBoot(line_number, is_first, follows_crash=previous.has_crashed))
-        self._has_started = True
+        self._has_board_output = True
 
     @staticmethod
     def _record_symptoms(boot: LoggedBoot, text: str, line_number: int) -> None:

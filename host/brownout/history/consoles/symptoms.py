@@ -42,6 +42,17 @@ BOOT_PROGRESS = re.compile(r"entry 0x|~ld$|Starting kernel")
 DOWNLOAD_MODE = re.compile(r"waiting for (?:download|host)")
 FLASHED = re.compile(r"waiting for download|Hash of data verified|Hard resetting via|Chip erase completed")
 
+# What a terminal or a build writes before the board's first line, and noise from a port that has just been opened.
+TERMINAL_LINE = re.compile(
+    r"\W*$|.*(?:\\x[\da-f]{2}|\ufffd)|-{3} |=~=~=|\[tio |\[?(?:Connected|Disconnected)\]?$|Script started "
+    r"|.*(?:/dev/(?:tty|cu\.|serial)|\bCOM\d|\b[Cc](?:trl|TRL|ontrol)[-+]|\[C-a\])"
+    r"|.*\b(?:picocom|[Mm]inicom|[Mm]initerm|mpremote|esptool|idf\.py|idf_monitor|pio device|tio v?\d)\b"
+    r"|(?:OPTIONS: |Compiled on |Executing action: |Terminal ready|Monitor port settings|baudrate=)"
+    r"|(?:Compiling|Linking|Building|Archiving|Uploading|Sketch uses|Global variables use|Writing at)\b|\[\d+/\d+\] "
+    r"|(?:port|flowcontrol|baudrate|parity|databits|stopbits|escape|local echo|no\w+|hangup|\w+_cmd|\w+map|logfile"
+    r"|initstring|exit\w*) (?:is|are)? *:"  # picocom's settings
+)
+
 ROM_LOADING = re.compile(r"load:0x")
 ROM_BANNER = re.compile(r"ets [A-Z][a-z]{2} +\d+ \d{4} |ESP-ROM:")  # an ESP32's line before its reset reason
 

@@ -109,6 +109,22 @@ CASES = {
         POWER_ON_BANNER + APP_OUTPUT + DOWNLOAD_BANNER + POWER_ON_BANNER + REFORMAT_LINES + APP_OUTPUT,
         "",
     ),
+    "begins in a boot that does not mount": (
+        MOUNT_ERROR + APP_OUTPUT + "MPY: soft reboot\n" + MOUNT_ERROR,
+        "file system?, file system",
+    ),
+    "begins in a boot, and the next formats": (APP_OUTPUT + POWER_ON_BANNER + REFORMAT_LINES, "file system"),
+    "begins in a first start that formats": (REFORMAT_LINES + APP_OUTPUT + POWER_ON_BANNER + APP_OUTPUT, ""),
+    **{
+        f"first start formats after {name}": (greeting + POWER_ON_BANNER + REFORMAT_LINES + APP_OUTPUT, "")
+        for name, greeting in {
+            "picocom": "$ picocom /dev/ttyUSB0\nport is        : x\nbaudrate is    : 115200\nTerminal ready\n",
+            "miniterm": "--- Miniterm on COM3  115200,8,N,1 ---\n--- Quit: Ctrl+] ---\n",
+            "minicom": "Welcome to minicom 2.8\n\nOPTIONS: I18n\nPress CTRL-A Z for help on special keys\n",
+            "PuTTY": "=~=~=~=~=~=~ PuTTY log 2024.03.04 12:33:01 =~=~=~=~=~=~\n",
+            "noise": "r\ufffd\ufffdl\n",
+        }.items()
+    },
     "first start does not mount": (POWER_ON_BANNER + MOUNT_ERROR + APP_OUTPUT, "file system?"),
     "damaged directory": (POWER_ON_BANNER + "lfs.c:1347:error: Corrupted dir pair at {0x1a, 0x1b}\n", "file system"),
     "littlefs's assertion": ("ERROR | 10:00:01 4 LFS assert: block < lfs->cfg->block_count\n", "file system"),
