@@ -53,6 +53,7 @@ TEST_CACHE = Path(sys.prefix, "cache")
 if os.environ.get("XDG_CACHE_HOME") != str(TEST_CACHE):
     os.environ["XDG_CACHE_HOME"] = str(TEST_CACHE)
     shutil.rmtree(TEST_CACHE / "brownout" / "known-code", ignore_errors=True)
+    os.environ["XDG_STATE_HOME"] = str(Path(sys.prefix, "state"))  # for the key of the secrets
 
 ROOT = Path(__file__).resolve().parent
 # The first of these markers that a test has decides which command runs it.

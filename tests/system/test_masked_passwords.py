@@ -6,7 +6,7 @@ import time
 
 import pytest
 from all_commands import OUTAGE, write_inputs
-from brownout.history.stand_ins import STAND_IN
+from brownout.history.secret_forms import STAND_IN
 from campaign_process import CampaignProcess
 from cli_runner import run_brownout
 from virtual_lab_helpers import start_lab

@@ -132,6 +132,7 @@ class _Conduct:
 
 def _begin_run(request: RunRequest, name: str, conduct: _Conduct) -> RunResult:
     planned = plan_run(request)
+    planned.subject.find_secrets()  # One that cannot be masked refuses the run, which then leaves no folder.
     folder = RunFolder.create(request.out, planned.campaign.name, planned.plan.seed, name=name)
     with _open_record(planned, folder) as record, closing(conduct.create_judging(planned, record)) as judging:
         # Prepare.

@@ -16,6 +16,12 @@ def cache_folder(kind: str) -> Path:
     return Path(base) / "brownout" / kind
 
 
+def state_folder() -> Path:
+    """Returns the folder for the user's files that cannot be rebuilt, and so must not be in the cache."""
+    base = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
+    return Path(base) / "brownout"
+
+
 def store_in_cache(file: Path, data: bytes) -> None:
     """Stores a file in the cache. Write errors are ignored, because the next caller can rebuild the file."""
     try:

@@ -6,6 +6,7 @@ import re
 import shutil
 import string
 import tarfile
+from base64 import b64encode
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,12 +19,14 @@ from secret_marks import find_marks
 pytestmark = [pytest.mark.needs("micropython"), pytest.mark.rest]
 
 PROGRAM = """\
-import json, time
+import binascii, json, time
 import settings
 
 {definitions}
 def show(secret):
     {printing}
+    print("Basic", binascii.b2a_base64(("admin:" + secret).encode()), binascii.hexlify(secret.encode()))
+    print("login?as=" + "".join("%%%02X" % byte for byte in secret.encode()))
 
 print("started")
 try:
@@ -110,14 +113,32 @@ def draw_program(seed, names=("OLD_PASSWORD", "api_token")):
         for variable, name, secret in zip(("OLD", "NEW"), names, secrets, strict=True)
     )
     settings, definitions = rng.choice([("", f"{old}\n{new}"), (old, f"OLD = settings.OLD\n{new}")])
+
+    # A number that the campaign names, a code in quotes, and a generated word among others.
+    door, pin = rng.randrange(10**7, 10**8), rng.randrange(10**7, 10**8)
+    word = "".join(rng.choice(string.digits) + rng.choice(string.ascii_letters) for _ in range(9))
+    word = word if names != HARMLESS_NAMES else "x" * len(word)
+    door_name, pin_name = ("DOOR", "SIM_PIN") if names != HARMLESS_NAMES else ("WALL", "SIM_TIN")
+    definitions += f"\n{door_name} = {door}\n{pin_name} = '{pin}'\n"
+    definitions += f"print({door_name}, int({pin_name}), 'Token {word} ok')"
+    marks = [*filter(None, marks), str(door), str(pin), word]
+    marks += [form for mark in marks[:-3] for form in list_encoded_marks(mark)]
+
     stored = "OLD" if is_forgetful else "NEW"
     files = {
         "app/main.py": PROGRAM.format(definitions=definitions, printing=rng.choice(PRINTINGS), stored=stored),
         "app/settings.py": "",
-        "drawn.toml": CAMPAIGN.format(settings=json.dumps(settings), by_kind=json.dumps(rng.random() < 0.25)),
+        "drawn.toml": CAMPAIGN.format(settings=json.dumps(settings), by_kind=json.dumps(rng.random() < 0.25))
+        + 'secrets = ["DOOR"]\n',
         "lines.py": CHECK,
     }
-    return Drawn(is_forgetful, secrets, list(filter(None, marks)), files)
+    return Drawn(is_forgetful, secrets, marks, files)
+
+
+def list_encoded_marks(mark):
+    """What the program prints for the first six characters of a secret. `admin:` fills two groups of Base64."""
+    data = mark[:6].encode()
+    return [b64encode(data).decode(), data.hex(), "%" + data.hex("%").upper()]
 
 
 def run_campaign(folder, campaign="drawn.toml"):
@@ -170,7 +191,7 @@ def test_secrets_change_no_verdict_and_are_stored_nowhere(seed, tmp_path, monkey
 
     # Another computer has neither the project nor the key. Stand-ins alone are enough for these checks.
     shutil.rmtree(folder / "app")
-    monkeypatch.setattr("brownout.history.stand_ins.cache_folder", lambda name: tmp_path / name)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     assert StandIns.read(run).is_locked
     assert list_results(check_run(run), stand_ins) == harmless_results
 
@@ -250,3 +271,11 @@ def test_bundle_says_what_it_gives_away_and_can_withhold_the_project(tmp_path):
     assert "your project" not in said
     assert find_marks([bare], scratch, ["Rapperswil", "import json"]) == []
     assert check_run(unpack_bundle(bare, tmp_path / "there"))["verdict"] == "valid"
+
+
+def test_run_is_refused_if_a_named_secret_cannot_be_masked(tmp_path):
+    drawn = draw_program(0)
+    drawn.files["app/main.py"] += "DOOR = 123\n"
+    result = run_in_process("run", "drawn.toml", "--rig", "sim", folder=drawn.write(tmp_path))
+    assert result.returncode == 2 and "secrets: DOOR has a value of fewer than 4 characters" in result.stderr
+    assert not list(tmp_path.glob("runs/*"))

@@ -12,7 +12,8 @@ import secret_marks
 from all_commands import build_arguments, find_parameter, list_commands, make_run, write_inputs
 from brownout.cli import main
 from brownout.history.folder import load_history
-from brownout.history.stand_ins import STAND_IN, StandIns
+from brownout.history.secret_forms import STAND_IN
+from brownout.history.stand_ins import StandIns
 from brownout.history.stored_program import read_stored_program
 from brownout.measuring.comparing.run_setups import Setup, list_differences
 from cli_runner import run_brownout, run_in_process

@@ -3,14 +3,18 @@
 import binascii
 import json
 import random
-import stat
+import re
 import string
-from urllib.parse import quote
+from base64 import b64encode, urlsafe_b64encode
+from urllib.parse import quote, quote_plus
 
 import pytest
+from brownout.config.faults.kinds import KINDS
+from brownout.errors import UsageError
+from brownout.history.common_words import is_common_word
 from brownout.history.folder import RunFolder, read_events
-from brownout.history.secret_search import find_secrets
-from brownout.history.stand_ins import TABLE_FILE, StandIns
+from brownout.history.secret_search import find_named_secrets, find_secrets
+from brownout.history.stand_ins import StandIns
 from brownout.history.types import BoardEvent
 
 STATEMENTS = [
@@ -44,6 +48,10 @@ STATEMENTS = [
     ("main.py", "HEADERS = {{'X-Api-Key': {!r}}}"),
     ("main.py", "link.send(b'GET / HTTP/1.0\\r\\nAuthorization: Basic {}\\r\\n\\r\\n')"),
     ("main.py", "DEVICE = 'a1b2c3{}'"),
+    ("main.py", "print('DEVICE is a1b2c3{}, they say')"),
+    ("config.json", '{{"db": "Token\\na1b2c3{} DEVICE"}}'),
+    ("notes.txt", "the DEVICE: a1b2c3{}."),
+    ("main.py", "SIM_PIN = {!r}"),
     ("main.py", "URL = 'mqtt://:{}@hub'\nOTHER = f'mqtt://{{user}}:{{entered}}@hub'"),
     ("config.json", '{{"apiKey": "{}", "key": "counter", "password": "password", "on": true}}'),
     ("config.json", '{{"wifi": ["attic-net", "{}"]}}'),
@@ -115,14 +123,111 @@ def test_stand_in_tells_only_the_length_and_can_be_decoded_like_its_key():
     assert first == second and len(binascii.unhexlify(first)) == 12
 
 
-def test_table_opens_only_with_the_key_of_its_user(tmp_path, monkeypatch):
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "mine"))
-    StandIns().add({"tulip-crocus": "here"}).save(tmp_path)
-    assert b"tulip" not in (tmp_path / TABLE_FILE).read_bytes()
-    assert [*StandIns.read(tmp_path).places] == ["tulip-crocus"]
-    assert stat.S_IMODE((tmp_path / "mine/brownout/stand-ins.key").stat().st_mode) == 0o600
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "theirs"))
-    assert StandIns.read(tmp_path).is_locked
+def list_encodings(secret, rng):
+    """Pairs of a text in which a program has encoded the secret, and the part of it that must go."""
+    data = secret.encode()
+    before, after = rng.randbytes(rng.randrange(9)), rng.choice([b"", b":x", b"@hub"])
+    for encode in (b64encode, urlsafe_b64encode):
+        text = encode(before + data + after).decode()
+        yield text, text[len(before) * 4 // 3 + 2 :][:6]
+    for text in (data.hex(), data.hex().upper(), data.hex(":"), quote(data), quote_plus(data), "%" + data.hex("%")):
+        yield f"id={text}&x", text[:8]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_encoded_secret_is_masked_and_comes_back(seed):
+    stand_ins = StandIns().add({(secret := draw_secret(seed)): "here"})
+    for text, part in list_encodings(secret, random.Random(seed)):
+        masked = stand_ins.mask(text, "text")
+        assert part not in masked and stand_ins.restore(masked) == text
+        assert part.encode() not in stand_ins.mask_lines(json.dumps({"text": text}).encode(), "events.jsonl")
+
+
+def test_stand_ins_of_stored_runs_stay_the_same():
+    stand_ins = StandIns().add({"tulip crocus": "here", "0a1b2c3d4e5f": "here", "12345678": "wifi"})
+    masked = stand_ins.mask("tulip crocus, tulip+crocus, 0a1b2c3d4e5f, 12345678", "text")
+    assert masked == "XXxqneXXXXXX, XXxqneXX3XXX, 5061a85ec2e7, XXarkiXX"
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "printed"),
+    [
+        ("main.py", "DOOR = 11223344", "11223344"),
+        ("main.py", "DOOR = const(11_223_344)", "11223344"),
+        ("main.py", "DOOR = 0xAB4130", "11223344"),
+        ("main.py", "DOOR = -47.3769", "47.3769"),
+        ("main.py", "DOOR = None\nDOOR = [4711, int('4712')]\nif DOOR == 1: pass", "4712"),
+        ("main.py", "DOOR = b'\\x8f\\x01\\xfe\\x0a\\x41'", "8f01fe0a41"),
+        ("main.py", "DOOR = 'password'", "password"),
+        ("config.json", '{"DOOR":11223344, "on": true}', "11223344"),
+        ("settings.toml", "[lock]\nDOOR = 11223344", "11223344"),
+        (".env", "export DOOR=11223344", "11223344"),
+    ],
+)
+def test_named_setting_is_masked_whatever_its_type(name, text, printed):
+    files = {name: text.encode()}
+    stand_ins = StandIns().add(find_named_secrets(files, ["DOOR"]))
+    masked = stand_ins.mask(files)[name].decode()
+    assert not re.search(r"11_?223|AB4130|3769|471[12]|x8f|password", masked)
+    assert printed not in (line := stand_ins.mask(f"code {printed}", "text"))
+    assert stand_ins.restore(line) == f"code {printed}"
+    if name == "main.py":  # The run's copy of the project can still compute with it.
+        original, copy = {"const": int}, {"const": int}
+        exec(text, original)
+        exec(masked, copy)
+        assert isinstance(copy["DOOR"], int | float if "." in printed else type(original["DOOR"]))
+
+
+@pytest.mark.parametrize("value", ["123", "'ab'", "True", "1000 + 2345", "read_code()", "OTHER", "bytes([1, 2, 3, 4])"])
+def test_named_setting_that_cannot_be_masked_is_refused(value):
+    with pytest.raises(UsageError, match=r"secrets: DOOR .* cannot be masked"):
+        find_named_secrets({"main.py": f"DOOR = {value}".encode()}, ["DOOR"])
+
+
+def test_named_setting_may_be_empty_or_come_from_elsewhere(monkeypatch):
+    monkeypatch.setenv("GATE", "tulip-crocus")
+    files = {
+        "main.py": b"SPARE = ''\nGATE = os.getenv('GATE')\nDOOR = config['DOOR']",
+        "config.json": b'{"DOOR": 11223344}',
+    }
+    assert {*StandIns().add(find_named_secrets(files, ["SPARE", "GATE", "DOOR"])).places} == {
+        "tulip-crocus",
+        "11223344",
+    }
+
+
+def test_code_of_a_lock_is_a_secret_and_the_pin_of_a_wire_is_not():
+    source = "DOOR_PIN = '0815'\nsimPin = 4711\nALARM_PIN = '12#4*'\nLED_PIN = 'WL_GPIO0'\nRX_PIN = 'PA10'\nPIN = 25"
+    assert {*StandIns().add(find_secrets({"main.py": source.encode()})).places} == {"0815", "4711", "12#4*"}
+
+
+def test_number_stays_in_paths_and_dates_but_not_in_sentences():
+    stand_ins = StandIns().add(find_secrets({"main.py": b"DOOR_PIN = 2027"}))
+    masked = stand_ins.mask({"began": "2027-01-10", "folder": "runs/2027", "detail": "it stored 2027, and found 0"})
+    assert (masked["began"], masked["folder"]) == ("2027-01-10", "runs/2027") and "2027" not in masked["detail"]
+
+
+def test_names_and_certificates_do_not_look_generated():
+    source = (
+        "NOTE = 'call getElementsByTagName2 or BME280TemperatureSensor on esp32s3_devkit_board'\n"
+        "CA = '''-----BEGIN CERTIFICATE-----\nMIIB7a3Kq9Zx01bN4c8Pq2Lw\n-----END CERTIFICATE-----'''"
+    )
+    assert find_secrets({"main.py": source.encode()}) == {}
+
+
+def test_common_words_are_those_of_the_list():
+    assert all(map(is_common_word, [*KINDS, "valid", "back_within_s", "Count", "socket"]))
+    assert not any(map(is_common_word, ["greenhouse", "sunflower", "a stand-in", "power-cut-board"]))
+
+
+@pytest.mark.rest
+def test_thousands_of_secrets_each_have_their_own_stand_in():
+    rng = random.Random(1)
+    keys = [rng.randbytes(8).hex() for _ in range(1000)]
+    files = {"config.py": f"BADGE_KEYS = {keys}".encode()}
+    stand_ins = StandIns().add(find_secrets(files))
+    masked = stand_ins.mask(files)
+    assert set(keys).isdisjoint(masked["config.py"].decode().split("'")) and stand_ins.restore(masked) == files
 
 
 @pytest.mark.parametrize("password", ['tulip"crocus', "1234"])

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...config.rig.boards import BoardSpec
 from ...config.rig.file import LabConfig, Rig
 from ...errors import RigError
+from ...util.disk_cache import state_folder
 from ...util.operating_system import require_linux
 from ...util.toml_keys import PATH, RIG_FILE, Key, TableKeys
 from ...util.toml_reader import TomlTable
@@ -31,8 +31,7 @@ class PersistentLabSpec(LabConfig):
 
 def default_lab_directory() -> Path:
     """The default folder of `brownout lab up`."""
-    state_home = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
-    return Path(state_home) / "brownout" / "lab"
+    return state_folder() / "lab"
 
 
 def _read_lab_boards(directory: Path) -> tuple[BoardSpec, ...]:

@@ -11,7 +11,7 @@ from ...config.campaign.under_test import UnderTest
 from ...history.documents import read_manifest
 from ...history.folder import TRIALS_FOLDER, read_manifest_and_plan
 from ...history.runs import list_run_folders
-from ...history.stand_ins import STAND_IN
+from ...history.secret_forms import STAND_IN
 from ...history.stored_program import OPENED_FILES_KEY, PROGRAM_ARCHIVE, read_stored_program
 from ...util.toml_writer import format_toml_string
 

@@ -15,6 +15,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from ...util.disk_cache import state_folder
+
 TOKEN_BYTES = 32
 BEARER_PREFIX = "Bearer "
 
@@ -25,8 +27,7 @@ def new_token() -> str:
 
 def write_private_url_file(url: str, file_name: str) -> Path:
     """Writes a URL that contains a token to a file that only its owner can read. Returns the file's path."""
-    state_home = os.environ.get("XDG_STATE_HOME") or str(Path.home() / ".local" / "state")
-    path = Path(state_home) / "brownout" / file_name
+    path = state_folder() / file_name
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)  # an existing file may be readable by others, or be a symlink
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="utf-8") as file:

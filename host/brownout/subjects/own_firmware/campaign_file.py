@@ -17,7 +17,8 @@ from ...config.faults.kinds import BLACK_BOX_FAULTS, FOR_GOOD, KINDS
 from ...config.rig.boards import MAX_BOARDS
 from ...config.rig.health_checks import RUNNING_SIGN
 from ...config.rig.sim_timing import read_sim_timing
-from ...history.stand_ins import STAND_IN, TABLE_SUFFIX, StandIns
+from ...history.secret_forms import STAND_IN
+from ...history.stand_ins import TABLE_SUFFIX, StandIns
 from ...util.toml_keys import integer_in, texts_of
 from ...util.toml_reader import TomlTable
 from ...util.toml_writer import format_table

@@ -18,7 +18,7 @@ from ....errors import RigError, UsageError
 from ....history.documents import read_manifest
 from ....history.folder import MANIFEST, TRIALS_FOLDER
 from ....history.runs import list_run_folders
-from ....history.secret_search import find_secrets, list_campaign_texts
+from ....history.secret_search import find_named_secrets, list_campaign_texts
 from ....history.stand_ins import StandIns
 from ....history.stored_program import (
     OPENED_FILES_KEY,
@@ -32,11 +32,9 @@ from .project import load_project
 
 
 def find_project_secrets(under_test: UnderTest) -> StandIns:
-    """Those that the projects and the campaign state."""
+    """Those that the projects and the campaign state. Raises UsageError if one that it names cannot be masked."""
     files = (ProjectCopy(under_test).files if under_test.program else {}) | list_campaign_texts(asdict(under_test))
-    places = find_secrets(files, under_test.secrets)
-    setting_names = {place.rpartition(" ")[2] for place in places.values()}
-    places |= {os.environ.get(text, text): "secrets" for text in under_test.secrets if text not in setting_names}
+    places = find_named_secrets(files, under_test.secrets)
     return StandIns().add(places, " ".join([*files, *under_test.all_programs, under_test.library]))
 
 
