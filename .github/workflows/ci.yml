@@ -14,7 +14,7 @@ jobs:
       options: --privileged --init  # benches need network namespaces
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends build-essential ca-certificates git npm python3-venv
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2  # for conda-forge's MicroPython
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3  # for conda-forge's MicroPython
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - run: bash .ci/run

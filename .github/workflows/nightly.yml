@@ -20,8 +20,8 @@ jobs:
       PICO_IMAGE_URL: ${{ vars.PICO_IMAGE_URL }}  # optional: MicroPython's UF2 for RPI_PICO
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends build-essential ca-certificates curl git npm python3-venv
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2  # for conda-forge's MicroPython
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3  # for conda-forge's MicroPython
         with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
       - if: vars.PICO_IMAGE_URL != ''
         run: |
@@ -29,7 +29,7 @@ jobs:
           echo "IMAGE=$RUNNER_TEMP/pico.uf2" >> "$GITHUB_ENV"
       - run: make nightly
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: runs
           path: |

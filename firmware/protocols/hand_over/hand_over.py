@@ -8,7 +8,7 @@ of its clients is waiting. Meanwhile it refuses new operations on the log, but k
 
 Skipping a round is always safe, just as after a time-out, so this cannot violate vote.py's safety guarantees and
 needs no durable state: a board that forgets its promise waits for the time-out or follows the others' votes. A
-hand-over is refused if the remaining proposers would not form a quorum.
+hand-over is refused if the remaining proposers would not form a quorum, and ends if they cease to be one.
 """
 
 from . import const, schema
@@ -77,9 +77,17 @@ class HandOver:
     # Skipping turns.
 
     def skips(self, round):
-        """Whether to skip this round of the current height. A board always skips the rounds that it gave up itself."""
-        proposer = self.vote.proposer(round)
-        return self._has_given_up_turns(proposer) and (proposer == self.node.board or self._has_remaining_quorum(0))
+        """Whether to skip this round of the current height.
+
+        Some voter has a turn while a quorum remains, so fewer rounds in a row are skipped than there are voters.
+        """
+        self._resume_if_needed()
+        return self._has_given_up_turns(self.vote.proposer(round)) and self._has_remaining_quorum(0)
+
+    def _resume_if_needed(self):
+        # With stake, the others can lose their weight after this board has handed over.
+        if self.from_height and not self._has_remaining_quorum(0):
+            self._resume_proposing()
 
     def _has_given_up_turns(self, board):
         announcement = self.away.get(board)
@@ -239,6 +247,7 @@ class HandOver:
         # Called when the log grows. Promises again with the new height, which a hand-over may be waiting for.
         if self._previous_watch is not None:
             self._previous_watch()
+        self._resume_if_needed()
         height = self.vote.register.next_height
         for board in sorted(self.away):
             if self.away[board][2] == height and board != self.node.board:
@@ -298,7 +307,8 @@ PROTOCOL = HandOver
 # event passing: The board proposes nothing from log position `from_height` on.
 # event promised: The reporting board has promised to skip the rounds in which `board` would propose.
 # event handed_over: The board has passed its turns to propose to `successor`, and can be switched off.
-# event resumed: The board proposes again, because the hand-over timed out or its power was never cut.
+# event resumed: The board proposes again, because the hand-over timed out, its power was never cut, or the others are
+#   no quorum any more.
 # operation hand_over: Asks a board to give up its turns to propose, before a planned power cut.
 # option patience_ms: How long a board tries to hand over its turns before it answers `refused`.
 # option hold_ms: How long a board that has handed over waits for its power cut before it proposes again.

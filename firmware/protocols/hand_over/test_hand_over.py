@@ -1,5 +1,6 @@
 """Planned hand-over in virtual time: what it promises, what it costs, what loss and power cuts leave of it."""
 
+import random
 from typing import Any
 
 import pytest
@@ -18,6 +19,7 @@ SAID = (
 
 OPERATOR, CLIENT = 1900, 1000
 HAND_OVER, PASS, PROMISE = 192, 192, 193
+UNBOND = 177
 TIMEOUT_MS = 400
 
 
@@ -31,7 +33,7 @@ class HandOverCluster(Cluster):
             options.pop("learners", 0),
             protocols=options.pop("protocols", [log, "hand_over"]),
             propose_timeout_ms=TIMEOUT_MS,
-            options={"hand_over": options.pop("hand_over", {})},
+            options={name: options.pop(name, {}) for name in ("hand_over", "stake")},
             **options,
         )
         if log == "vote":
@@ -134,6 +136,23 @@ def test_handed_over_turns_cost_no_timeout(log_protocol: str) -> None:
     assert max(waits_ms["planned"]) <= 5, waits_ms["planned"]
     successor_decisions = [event for event in planned.find_events("decided", round=1) if event.board == 3]
     assert successor_decisions, "the successor decided what would have been the other's turns, in round 1"
+
+
+@pytest.mark.repeats(keep=3)
+@pytest.mark.parametrize("seed", range(12))
+def test_board_takes_its_turns_back_when_the_others_lose_their_stake(seed: int) -> None:
+    draw = random.Random(seed)
+    voter_count = draw.choice([3, 4, 5])
+    cluster = HandOverCluster(voter_count, log="stake", seed=seed, stake={"epoch": 8})
+    leaving, *others = draw.sample(range(1, voter_count + 1), voter_count)
+    for board in others[: len(others) - seed % 2]:  # all others, or all but one
+        assert cluster.wait_for_reply(cluster.submit(others[0], UNBOND, str(board), "10", CLIENT)).status == schema.OK
+    assert cluster.hand_over(leaving).status == schema.OK
+    for _ in range(20):
+        assert cluster.wait_for_reply(cluster.send_request(others[0])).status == schema.OK
+    assert [event.board for event in cluster.find_events("resumed")] == [leaving]
+    assert not cluster.proposals_after_passing()
+    assert max(event.fields["round"] for event in cluster.find_events("decided")) < voter_count
 
 
 def test_new_operations_are_refused_but_retries_served() -> None:

@@ -25,7 +25,8 @@ OPTIONS = ("libgpiod", "active_low")
 PROVES = "the level of the pin, if it is known"
 OUTLETS = range(65536)
 NUMBERING = "from 0, as `gpioinfo` lists the lines of the chip"
-UDEV = ('SUBSYSTEM=="gpio", KERNEL=="gpiochip*", MODE="0660", GROUP="dialout"',)
+# `:=` makes the group final. Raspberry Pi OS has a later rule, 99-com.rules, that sets another.
+UDEV = ('SUBSYSTEM=="gpio", KERNEL=="gpiochip*", MODE="0660", GROUP:="dialout"',)
 # Finds the process that holds a pin by its command line, at either level, and prints its id and the level.
 # libgpiod 2's gpioset overwrites the `=` in its own arguments, so pgrep shows `17 1` for `17=1`.
 _FIND_HOLDERS_SCRIPT = """\

@@ -37,7 +37,8 @@ from .kinds import DoctorCheck, NotTestedError, SkippedCheck, lab_kind_for
 from .lab import Lab
 from .readiness import WIFI_STATUS_ADVICE
 
-JOIN_TIMEOUT_S, CONNECT_TIMEOUT_S = 15, 5
+JOIN_TIMEOUT_S = 10  # the firmware begins anew after this long, so a slower network is of no use to it
+CONNECT_TIMEOUT_S = 5
 ROUTE_TRIES, ROUTE_PAUSE_S = 3, 2  # a board that has just got power may have no route yet
 REACH_TIMEOUT_S = ROUTE_TRIES * (CONNECT_TIMEOUT_S + ROUTE_PAUSE_S)
 ANSWER_TIMEOUT_S = JOIN_TIMEOUT_S + REACH_TIMEOUT_S + 20  # looking up a name has no limit of its own

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import socket
 import subprocess
+from pathlib import Path
 from types import SimpleNamespace
 
+import brownout_node
 import pytest
 from brownout.config.rig.boards import GatewaySpec
 from brownout.config.rig.file import read_rig
@@ -122,3 +124,12 @@ def test_board_that_has_just_started_gets_time_for_its_route(failure_count, expe
     call = "print(reach('127.0.0.1', 1883, ['home', 'right', 0]))"
     program = RADIO + LATE_ROUTE % failure_count + premises.REACH_PROGRAM + call
     assert subprocess.check_output([find_micropython(), "-c", program], text=True).startswith(expected)
+
+
+def test_doctor_waits_for_wifi_as_long_as_the_firmware():
+    source = (Path(brownout_node.__file__).parent / "ports" / "chip.py").read_text()  # it imports `machine`
+    assert f"join_within_ms = {premises.JOIN_TIMEOUT_S * 1000}\n" in source
+
+
+def test_esp32_that_is_still_connecting_gets_advice():
+    assert "DHCP" in premises._explain_answer("wifi 1001", "broker")
