@@ -18,6 +18,7 @@ from brownout.hardware.gateway.setup import ON_GATEWAY_FOLDER
 from brownout.labs import doctor
 from brownout.labs.bench.lab import BenchLab
 from brownout.labs.desk import discover
+from brownout.labs.manual_flash import ManualFlash
 from brownout.labs.open_rig import OpenRig
 from brownout.util.interpreter import require_interpreter
 from cli_runner import run_brownout
@@ -76,11 +77,11 @@ def test_blackout_with_pi_is_valid(rig_file: str, tmp_path: Path) -> None:
 def test_pi_is_flashed_once_and_reports_version(bench: NamespaceBench) -> None:
     files_dir = bench.folder / "gateways" / PI_BOARD / "bin" / "board" / "files"
     with OpenRig(bench.rig) as open_rig:
-        (first_flash,) = open_rig.flash(boards=[PI_BOARD])
+        (first_flash,) = ManualFlash(open_rig, [PI_BOARD]).write_boards()
         assert first_flash.version.startswith("MicroPython ")
         assert (files_dir / "config.json").exists()
         assert (files_dir / "journal.bin").stat().st_size == 32 * 4096
-        (second_flash,) = open_rig.flash(boards=[PI_BOARD])
+        (second_flash,) = ManualFlash(open_rig, [PI_BOARD]).write_boards()
         assert (second_flash.written, second_flash.genesis) == ([], False)
         gateway = open_rig.gateway.by_name[PI_BOARD]
         assert setup_computer(gateway, bench.rig.gateways[PI_BOARD].tools) == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -25,7 +26,7 @@ from .request import load_campaign_of_protocols, protocols_option
 
 if TYPE_CHECKING:
     from ..config.campaign.file import Campaign
-    from ..hardware.flashing.session import FlashResult
+    from ..hardware.flashing.session import FlashResult, FlashTarget
     from ..labs.open_rig import OpenRig
 
 
@@ -42,6 +43,12 @@ if TYPE_CHECKING:
     "--give-back", "backwards", is_flag=True,
     help="Remove the firmware from the boards, and restore the files that it replaced.",
 )  # fmt: skip
+@click.option(
+    "--new-cluster",
+    "is_new_cluster",
+    is_flag=True,
+    help="Give up the cluster that the boards belong to, with all that it has stored, and found a new one.",
+)
 @click.option(
     "--as-image",
     "folder",
@@ -67,29 +74,34 @@ def flash(
     firmware: Path | None = None,
     backwards: bool = False,
     campaign_name: str | None = None,
+    is_new_cluster: bool = False,
 ) -> None:
     """Flash the firmware to BOARDS, or all.
 
     Copies Brownout's firmware to boards that already run MicroPython. Boards that are marked as broken (`brownout rig
     set-aside`), or that have no `model` in the rig file, are left out. Unchanged files are skipped, and written files
     are verified. Your own main.py, boot.py and config.json stay on the board, under names such as main.py.before.
+    A board that was erased or replaced votes only after the others have readmitted it.
     """
+    from ..labs.manual_flash import ManualFlash
+
     import_firmware(firmware)
     if folder is not None and backwards:
         raise click.UsageError("--give-back cannot be used with --as-image")
     if campaign_name is not None and backwards:
         raise click.UsageError("--give-back cannot be used with --campaign")
+    if is_new_cluster and backwards:
+        raise click.UsageError("--give-back cannot be used with --new-cluster")
     campaign = None if campaign_name is None else load_campaign_of_protocols(campaign_name)
     if folder is not None:
-        _write_board_images(boards, where, rig_name, folder, blocks, campaign)
+        _write_board_images(boards, where, rig_name, folder, blocks, campaign, is_new_cluster)
         return
     with open_rig_for_command(rig_name, force, changes_boards=True) as open_rig, LiveProgress() as progress:
         names = _selected_boards(open_rig, boards, where)
         if backwards:
             results = open_rig.uninstall_firmware(progress, names)
         else:
-            targets = open_rig.flash_targets_outside_run(names, campaign=campaign)
-            results = open_rig.write_flash_targets(targets, progress=progress)
+            results = ManualFlash(open_rig, names, (), campaign, is_new_cluster, progress).write_boards()
     name_width = max((len(result.board) for result in results), default=0)
     lines = (f"{result.board:{name_width}}  {_format_flash_result(result, backwards)}" for result in results)
     print_result(as_json, [asdict(result) for result in results], lines)
@@ -103,6 +115,7 @@ def _format_flash_result(result: FlashResult, is_uninstall: bool) -> str:
     written_text = f"{format_count(len(result.written), 'file')} written" if result.written else "nothing to write"
     extra_text = f", {len(result.removed)} removed" if result.removed else ""
     extra_text += ", new journal" if result.genesis else ""
+    extra_text += ", empty journal" if result.awaits_readmission else ""
     files_text = f"{written_text}, {result.unchanged} unchanged{extra_text}"
     return f"{files_text}, {result.duration_s:.2f} s; {remove_build_date(result.version)}{_format_memory(result)}"
 
@@ -121,19 +134,43 @@ def _selected_boards(open_rig: OpenRig, boards: tuple[str, ...], where: str | No
 
 
 def _write_board_images(
-    boards: tuple[str, ...], where: str | None, rig_name: str, folder: Path, block_count: int, campaign: Campaign | None
+    boards: tuple[str, ...],
+    where: str | None,
+    rig_name: str,
+    folder: Path,
+    block_count: int,
+    campaign: Campaign | None,
+    is_new_cluster: bool,
 ) -> None:
-    from ..hardware.flashing.board_image import JOURNAL_BLOCKS, build_journal_image, build_littlefs_image
+    from ..hardware.flashing import board_image
     from ..hardware.flashing.build import build_config_file
+    from ..labs.manual_flash import ManualFlash, are_boards_needed_for_images
     from ..util.outputs import write_output
 
-    with open_rig_for_command(rig_name, read_only=True) as open_rig:
-        targets = open_rig.flash_targets_outside_run(_selected_boards(open_rig, boards, where), campaign=campaign)
-    folder.mkdir(parents=True, exist_ok=True)
-    for target in targets:
+    def build_files_image(target: FlashTarget) -> bytes:
         files = {file.path: file.data for file in (*target.firmware.files, build_config_file(target.config))}
-        journal = build_journal_image(target.config["cluster"], target.config["board"], JOURNAL_BLOCKS)
-        for name, data in (("littlefs", build_littlefs_image(files, block_count)), ("journal", journal)):
+        return board_image.build_littlefs_image(files, block_count)
+
+    with ExitStack() as stack:
+        open_rig = stack.enter_context(open_rig_for_command(rig_name, read_only=True))
+        if is_new_cluster or are_boards_needed_for_images(open_rig):
+            stack.close()
+            open_rig = stack.enter_context(open_rig_for_command(rig_name))
+        names = _selected_boards(open_rig, boards, where)
+        # A genesis record is handed out only once, so whatever may fail is tried before that.
+        folder.mkdir(parents=True, exist_ok=True)
+        for target in open_rig.flash_targets_outside_run(names, campaign=campaign):
+            build_files_image(target)
+        progress = stack.enter_context(LiveProgress())
+        images = ManualFlash(open_rig, names, (), campaign, is_new_cluster, progress).plan_images()
+    for target, has_genesis in images:
+        journal = board_image.build_erased_journal_image(board_image.JOURNAL_BLOCKS)
+        if has_genesis:
+            cluster, number = target.config["cluster"], target.config["board"]
+            journal = board_image.build_journal_image(cluster, number, board_image.JOURNAL_BLOCKS)
+        for name, data in (("littlefs", build_files_image(target)), ("journal", journal)):
             path = folder / f"{target.board}.{name}"
             write_output(path, data, private=True)  # it contains keys and passwords
             rich_console().print(f"written   {path}")
+    if any(has_genesis for _target, has_genesis in images):
+        rich_console().print("Write each journal only once. For a board that was erased or replaced, make new images.")

@@ -15,6 +15,7 @@ from ..config.rig.sites import Sites
 from ..contracts import Progress, Switches
 from ..history.path_delays import PathDelay
 from ..history.types import InfrastructureFailure
+from . import cluster_file
 
 if TYPE_CHECKING:
     from ..hardware.flashing.build import FirmwareFile
@@ -84,6 +85,13 @@ class Lab:
     was_already_running = False  # it was running before this process, so an earlier user may have left faults in it
     directory: Path
     ledger: WearLedger | None = None  # the wear of its boards; None if nothing wears out
+
+    @property
+    def cluster_path(self) -> Path:
+        """The record of the cluster that the boards are flashed for outside a run. It lasts as long as they do."""
+        if self.ledger is not None:  # real boards
+            return cluster_file.path_beside_rig(self.ledger.rig_file)
+        return self.directory / cluster_file.FILE_NAME
 
     @property
     def description(self) -> dict[str, Any]:

@@ -82,4 +82,4 @@ def _find_cluster(open_rig: OpenRig) -> int:
     listener = connect_to_brokers("ears", open_rig.broker_addresses, topics, lambda _topic, data: messages.put(data))
     with closing(listener), suppress(queue.Empty, MessageError):
         return int(codec.decode_message(messages.get(timeout=LISTENING_S))[0])
-    return cluster_file.read_incarnation(open_rig.lab.directory).cluster
+    return cluster_file.read_cluster_file(open_rig.lab.cluster_path).cluster

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -40,6 +40,7 @@ from ..subject_table import list_subject_folders
 from . import cluster_file
 from .bench import budgets
 from .bench.power import BenchPower
+from .founding import ClusterRecord, describe_readmission
 from .healing import RigHealer, ensure_powered
 from .kinds import lab_kind_for
 from .lab import Lab, LabSetup
@@ -124,31 +125,40 @@ class OpenRig:
     def support(self, kind: str) -> Support:
         return self.rig.support[kind]
 
-    def flash(
-        self, progress: Progress = quiet, boards: Sequence[str] | None = None, also: Sequence[str] = ()
-    ) -> list[FlashResult]:
-        """Flashes boards outside a run, and keeps their journals.
-
-        also: protocols to add to those that they have. RigError names every board that could not be flashed.
-        """
-        return self.write_flash_targets(self.flash_targets_outside_run(boards, also), progress=progress)
+    def open_cluster_record(self) -> ClusterRecord:
+        every_board = replace(self.rig, chosen=None)  # a run may use only some
+        return ClusterRecord(self.lab.cluster_path, board_roles_outside_run(every_board))
 
     def write_flash_targets(self, targets: Sequence[FlashTarget], **options: Any) -> list[FlashResult]:
         """Calls `flash_boards` within a bench's erase budget. RigError names every board that could not be flashed."""
+        self.prepare_flashing(targets, options.get("progress", quiet))
+        return self.write_prepared_targets(targets, **options)
+
+    def prepare_flashing(self, targets: Sequence[FlashTarget], progress: Progress) -> None:
+        """Raises RigError if these boards cannot be flashed now."""
         self.lab.require_free_ports([target.board for target in targets])
         self.lab.prepare_for_replicas()
+        if self.lab.ledger is not None:
+            budgets.require_erase_budget(self.lab.ledger, targets)
+        self._set_up_computers([target.board for target in targets], progress)
+
+    def write_prepared_targets(
+        self, targets: Sequence[FlashTarget], *, is_for_run: bool = False, **options: Any
+    ) -> list[FlashResult]:
+        """is_for_run: the boards leave the cluster that `brownout flash` gave them."""
         ledger = self.lab.ledger
-        if ledger is not None:
-            budgets.require_erase_budget(ledger, targets)
-        self._set_up_computers([target.board for target in targets], options.get("progress", quiet))
         custom_bytes = max(
             (sum(len(file.data) for file in target.firmware.custom_files) for target in targets), default=0
         )
         results = flash_boards(
-            targets, rescue=self._reset_board, need_kib=partial(required_heap_kib, custom_bytes=custom_bytes), **options
+            targets, rescue=self.reset_board, need_kib=partial(required_heap_kib, custom_bytes=custom_bytes), **options
         )
         if ledger is not None:
             budgets.record_flash_erases(ledger, targets, results)
+        if is_for_run:
+            self._note_departed([result.board for result in results if result.genesis], for_run=True)
+        if latecomers := [result.board for result in results if result.awaits_readmission]:
+            options.get("progress", quiet)(describe_readmission(latecomers), 1, 1)
         for result in results:
             for path, name in result.kept.items():
                 options.get("progress", quiet)(f"{result.board}: its own {path} is kept there as {name}", 1, 1)
@@ -167,11 +177,18 @@ class OpenRig:
         """Removes the firmware from boards, and restores the user's files that `flash` had replaced."""
         targets = self.flash_targets_outside_run(boards)
         self.lab.require_free_ports([target.board for target in targets])
-        results = restore_boards(targets, rescue=self._reset_board, progress=progress)
+        results = restore_boards(targets, rescue=self.reset_board, progress=progress)
+        self._note_departed([result.board for result in results if not result.error], for_run=False)
         raise_if_flash_failed(results)
         return results
 
-    def _reset_board(self, board: str) -> None:
+    def _note_departed(self, boards: Sequence[str], *, for_run: bool) -> None:
+        do_boards_last = self.lab.was_already_running or self.lab.ledger is not None
+        if boards and do_boards_last:
+            with suppress(RigError):  # a damaged record stops the next `brownout flash`, and nothing else
+                self.open_cluster_record().note_departed(boards, for_run=for_run)
+
+    def reset_board(self, board: str) -> None:
         self.power.reset([board])
 
     def _set_up_computers(self, names: Sequence[str], progress: Progress) -> None:
@@ -191,7 +208,7 @@ class OpenRig:
         all_boards = board_roles_outside_run(self.rig)
         roster = [[board.board, board.name, board.weight] for board in all_boards]
         chosen_boards = [board for board in all_boards if boards is None or board.name in boards]
-        incarnation = cluster_file.read_incarnation(self.lab.directory)
+        incarnation = cluster_file.read_cluster_file(self.lab.cluster_path)
         protocols = (*incarnation.protocols, *(name for name in extra_protocols if name not in incarnation.protocols))
         settings = incarnation.board_settings | ({"protocols": list(protocols)} if extra_protocols else {})
         sources = {}

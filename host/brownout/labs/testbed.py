@@ -69,6 +69,7 @@ class Testbed(WatchedRig):
         network: Network | None = None,
         kills_boards: bool = False,
         barrier_rules: Sequence[LinkRule] = (),
+        is_for_run: bool = True,
         **watched: Any,
     ) -> None:
         super().__init__(rig, boards, **watched)
@@ -79,6 +80,7 @@ class Testbed(WatchedRig):
         self._kills_boards = kills_boards  # then a board that stays silent need not be broken
         self._network_rules = network.link_rules([board.name for board in boards]) if network else []
         self._barrier_rules = barrier_rules  # the script lifts these when it begins
+        self._is_for_run = is_for_run  # then its boards leave the cluster that `brownout flash` gave them
         self.flashed_hashes: dict[str, str] = {}
         self._flashed_hashes_by_board: dict[str, dict[str, str]] = {}
         self._limits_by_board: dict[str, dict[str, int]] = {}  # those that fit its firmware to its memory
@@ -270,7 +272,10 @@ class Testbed(WatchedRig):
         targets = self.build_flash_targets(
             self.boards, self.prepare_board_config, self.firmware, self.custom_protocols, self.loaded_protocols
         )
-        for result in self.write_flash_targets(targets, genesis="always", reset=False, progress=self.progress):
+        results = self.write_flash_targets(
+            targets, is_for_run=self._is_for_run, genesis="always", reset=False, progress=self.progress
+        )
+        for result in results:
             self.flashed_hashes |= result.hashes
             self._flashed_hashes_by_board[result.board] = result.hashes
             if result.may_run_out_of_memory:

@@ -106,6 +106,7 @@ class WearLedger:
     """
 
     def __init__(self, rig_file: str, safety: SafetySpec, clock: Callable[[], float] = time.time) -> None:
+        self.rig_file = rig_file
         self.path = ledger_path(rig_file)
         self.safety = safety
         self._clock = clock

@@ -80,8 +80,13 @@ class MemoryRegion:
         return 0
 
 
+def build_erased_journal_image(blocks: int) -> bytes:
+    """Returns a journal region with which a board votes only after it has been readmitted."""
+    return b"\xff" * (blocks * BLOCK_BYTES)
+
+
 def build_journal_image(cluster: int, board: int, blocks: int) -> bytes:
     """Returns an erased journal region that holds only this board's genesis record."""
-    region = MemoryRegion(b"\xff" * (blocks * BLOCK_BYTES))
+    region = MemoryRegion(build_erased_journal_image(blocks))
     format_genesis(region, cluster, board)
     return bytes(region.data)

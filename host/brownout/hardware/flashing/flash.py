@@ -23,6 +23,7 @@ from .board_output import BoardOutput, Trouble, join_problems, list_passwords
 from .board_port import PortGoneError, PortSharedError, PortTracker
 from .console import describe_lost_connection
 from .fitness import FITNESS_CODE, read_fitness
+from .genesis import GenesisRecord
 from .install_advice import format_erase_advice, format_remedy
 from .memory_limits import find_shared_limits
 from .prompt import (
@@ -59,6 +60,7 @@ def flash_boards(
     targets: Sequence[FlashTarget],
     *,
     genesis: str = "first",
+    record: GenesisRecord | None = None,
     reset: bool = True,
     rescue: RescueCallback | None = None,
     need_kib: HeapEstimator | None = None,
@@ -68,6 +70,7 @@ def flash_boards(
     """Flashes all targets. Returns one result per target, in order, with any failure in its `error`.
 
     genesis: when to format the journal: "first", "always" or "never".
+    record: with "first", says which boards may still get a genesis record. Only a rig's first boards can do without.
     reset: restart the boards afterwards, instead of leaving them at the prompt.
     rescue: revives a hung board, by a reset or a power cycle, before it is retried.
     need_kib: returns the heap that a set of protocols needs. Boards with less are refused, and the others get limits
@@ -76,7 +79,7 @@ def flash_boards(
 
     On Ctrl-C, the KeyboardInterrupt's message describes the state in which each board was left.
     """
-    action = partial(FlashSession.flash_board, genesis=genesis, reset=reset, estimate_heap_kib=need_kib)
+    action = partial(FlashSession.flash_board, genesis=genesis, reset=reset, estimate_heap_kib=need_kib, record=record)
     trackers = {target.board: PortTracker(target.port) for target in targets}
     results = _run_sessions_in_parallel(targets, action, "flashing", rescue, progress, workers)
     # Each board has chosen its limits alone. Those with more memory than the others are given the lower ones too.
@@ -107,6 +110,14 @@ def _add_repeat(result: FlashResult, repeat: FlashResult, shared_limits: Mapping
     result.duration_s += repeat.duration_s
     result.error, result.spare_bytes = repeat.error, repeat.spare_bytes
     result.limits = {**shared_limits, **repeat.limits}
+
+
+def survey_boards(
+    targets: Sequence[FlashTarget], *, reset: bool, rescue: RescueCallback | None, progress: Progress = quiet
+) -> list[FlashResult]:
+    """Interrupts the boards to read their `earlier_cluster`. reset: restart them afterwards."""
+    action = partial(FlashSession.survey_board, reset=reset)
+    return _run_sessions_in_parallel(targets, action, "asking for their cluster", rescue, progress, MAX_PARALLEL_BOARDS)
 
 
 def restore_boards(
@@ -181,18 +192,22 @@ def _describe_interrupted_board(target: FlashTarget, future: Future[FlashResult]
 
 def raise_if_flash_failed(results: Sequence[FlashResult]) -> None:
     """Raises a RigError that names every board that could not be flashed, if there are any."""
+    if errors := join_flash_errors(results):
+        raise RigError(errors, definite=False)
+
+
+def join_flash_errors(results: Sequence[FlashResult]) -> str:
     # keyed by the error without the board's name, to merge duplicates
     results_by_error: dict[str, list[FlashResult]] = {}
     for result in results:
         if result.error:
             results_by_error.setdefault(result.error.replace(result.board, ""), []).append(result)
-    if results_by_error:
-        messages = []
-        for first, *others in results_by_error.values():
-            separator = "\n" if "\n" in str(first.error) else " "
-            likewise = f"{separator}(likewise {', '.join(other.board for other in others)})" if others else ""
-            messages.append(f"{first.error}{likewise}")
-        raise RigError(join_problems(messages), definite=False)
+    messages = []
+    for first, *others in results_by_error.values():
+        separator = "\n" if "\n" in str(first.error) else " "
+        likewise = f"{separator}(likewise {', '.join(other.board for other in others)})" if others else ""
+        messages.append(f"{first.error}{likewise}")
+    return join_problems(messages)
 
 
 @dataclass(frozen=True)

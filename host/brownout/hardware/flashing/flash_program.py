@@ -24,7 +24,7 @@ Host to board: the length of the command in 4 digits, then the command, with its
     p LENGTH                      execute the code that follows, such as WRITE_FILES_CODE (only when it is needed)
     w SIZE BLOCK PATH             write a file, whose blocks follow
     d PATH, m PATH PATH, t PATH   delete; rename; send the file in lines of base64 before the `ok`
-    g CLUSTER BOARD               format the journal
+    g [CLUSTER BOARD]             erase the journal, and write this genesis record
     s                             report the free bytes of the file system
 The board answers each block with `.`, and each command with `ok ...`, `no WHY` or a Python error. WHY is the file
 system's errno, or the reason why there is no place for a journal.
@@ -246,13 +246,18 @@ def _order_t(path):
                 break
             _say(b2a_base64(_view[:count]).decode())
     _say("ok\n")
-def _order_g(cluster, board):
+def _order_g(*numbers):
     gc.collect()
     from brownout_node import ports
     from brownout_node.storage.journal import format_genesis
     port = ports.load()
     try:
-        format_genesis(port.flash_region(), int(cluster), int(board))
+        region = port.flash_region()
+        if numbers:
+            format_genesis(region, *map(int, numbers))
+        else:
+            for block in range(region.ioctl(4, 0)):
+                region.ioctl(6, block)
         _sync("")
         _say("ok\n")
     except OSError as error:

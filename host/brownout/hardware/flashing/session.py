@@ -1,9 +1,8 @@
 """Flashes one board, or removes what was flashed, through the program in flash_program.py at its raw prompt.
 
-A power cut at any point is harmless. Modules are written first, then the journal's genesis record, then the startup
+A power cut at any point is harmless. Modules are written first, then the journal, then the startup
 files. Each startup file is written under a temporary name and renamed into place, just after any file of the owner's
-has been moved aside. The genesis record is written only on request, or if the board has made no promises yet (first
-flash, or a different cluster or board number).
+has been moved aside. genesis.py says when a journal is kept, erased, or begun with a genesis record.
 
 If the image has the same firmware frozen in, only the additional files are written. If it has a ROMFS with enough room
 and none of the owner's files, the modules go there. Must not retry: flash.py does.
@@ -47,11 +46,13 @@ from .flash_program import (
     encode_command,
     guard_code,
 )
+from .genesis import GenesisRecord, JournalAction, Membership, NoRecord
 from .memory_limits import list_uncounted_protocols
 from .ownership import (
     CONFIG_FILE,
     LEGACY_CA_FILE,
     MAX_STARTUP_FILE_BYTES,
+    REQUIRED_CONFIG_KEYS,
     STARTUP_FILES,
     is_brownout_file,
     is_edited_copy,
@@ -119,6 +120,8 @@ class FlashResult:
     unchanged: int = 0
     sent_bytes: int = 0
     genesis: bool = False
+    awaits_readmission: bool = False  # it came without a journal of its cluster, and may have voted in that before
+    earlier_cluster: int | None = None  # the number in the config.json that it had
     version: str = ""  # the version that the interpreter reports
     frozen: str = ""  # the firmware that its image has frozen in
     hashes: dict[str, str] = field(default_factory=dict)  # path -> hash, as in the board's `file` events
@@ -153,7 +156,22 @@ class FlashSession:
         self._pending_answers: deque[tuple[int, str, FirmwareFile | None]] = deque()  # (size, kind of answer, file)
         self._pending_bytes = 0
 
-    def flash_board(self, genesis: str, reset: bool, estimate_heap_kib: HeapEstimator | None = None) -> None:
+    def survey_board(self, reset: bool) -> None:
+        """Finds out which cluster the board belongs to, and changes nothing."""
+        self._start_flash_program()
+        self._read_board_report()
+        self._find_membership()
+        self._end_flash_program(reset)
+        self.result.version = ""  # an old release is named when the board is flashed
+
+    def flash_board(
+        self,
+        genesis: str,
+        reset: bool,
+        estimate_heap_kib: HeapEstimator | None = None,
+        record: GenesisRecord | None = None,
+    ) -> None:
+        record = record or NoRecord()
         is_esp32 = self.target.model.platform == ESP32_PLATFORM
         if estimate_heap_kib is not None and is_esp32 and not self.target.is_freshly_reset:
             self._restart_for_measuring()
@@ -171,6 +189,10 @@ class FlashSession:
         stale_paths = sorted(set(self._board_files) - required_paths)
         missing_files = [file for file in (*required_files, config_file) if not self._board_has_file(file)]
         self._require_enough_space(stale_paths, missing_files, reset)
+        journal_action = JournalAction.GENESIS if genesis == "always" else JournalAction.KEEP
+        if genesis == "first":
+            membership = Membership.MEMBER if self._board_has_file(config_file) else self._find_membership()
+            journal_action = record.choose_journal_action(self.target.board, membership)
         for path in stale_paths:
             self._remove_or_back_up(path)
         written_rom_paths = self._write_romfs(rom_modules)
@@ -181,14 +203,18 @@ class FlashSession:
                 self._send_file(file)
                 self.result.written.append(file.path)
         self._wait_for_writes()
-        if genesis == "always" or (
-            genesis == "first" and not self._board_has_file(config_file) and self._is_new_to_cluster()
-        ):
-            self._format_journal(reset)
-        for file in missing_files:
+        if journal_action is not JournalAction.KEEP:
+            self._format_journal(journal_action, reset)
+        for file in missing_files:  # config.json is the last, and the firmware does not run without it
             if file.path in STARTUP_FILES:
-                self._install_startup_file(file)
+                self._send_file(file, DRAFT_PATH)
+                self._wait_for_writes()
+                if file is config_file:
+                    record.note_configuring(self.target.board, journal_action)
+                self._install_draft(file.path)
                 self.result.written.append(file.path)
+        self._read_pending_answers()
+        record.note_flashed(self.target.board)
         self._end_flash_program(reset)
         self.result.written += written_rom_paths
         self.result.hashes |= {file.path: file.sha256[:16] for file in (*required_files, *rom_modules)}
@@ -430,12 +456,14 @@ class FlashSession:
             raise self._unexpected_answer_error(answer)
         return int(free_bytes)
 
-    def _format_journal(self, reset: bool) -> None:
-        """Formats the journal. If the board has no place for one, undoes this session's writes and raises RigError."""
+    def _format_journal(self, action: JournalAction, reset: bool) -> None:
+        """Empties the journal. If the board has no place for one, undoes this session's writes and raises RigError."""
         self._ensure_write_code()
         self._read_pending_answers()
         self.step = ("making its journal", 0, 0)
-        self.prompt.serial.write(encode_command(f"g {self.target.config['cluster']} {self.target.config['board']}"))
+        config = self.target.config
+        has_genesis = action is JournalAction.GENESIS
+        self.prompt.serial.write(encode_command(f"g {config['cluster']} {config['board']}" if has_genesis else "g"))
         answer, _, reason = self.prompt.read_line(slow=True).partition(" ")
         if answer == "no":
             self._undo_writes()
@@ -445,17 +473,32 @@ class FlashSession:
             raise RigError(f"board {self.target.board} cannot store a journal, so it was not flashed: {reason}")
         if answer != "ok":
             raise self._unexpected_answer_error(answer)
-        self.result.genesis = True
+        self.result.genesis = has_genesis
+        self.result.awaits_readmission = not has_genesis
 
     def _board_has_file(self, file: FirmwareFile) -> bool:
         return self._board_files.get(file.path) == (len(file.data), file.sha256)
 
-    def _is_new_to_cluster(self) -> bool:
-        """True if the board has made no promises yet: it has no configuration, or another cluster or board number."""
-        if CONFIG_FILE not in self._board_files:
-            return True
-        old_config = parse_board_config(self._read_file(CONFIG_FILE))
-        return any(old_config.get(key) != self.target.config[key] for key in ("cluster", "board"))
+    def _find_membership(self) -> Membership:
+        old_config = self._read_config(CONFIG_FILE)
+        if isinstance(old_config.get("cluster"), int):
+            self.result.earlier_cluster = old_config["cluster"]
+        if self._has_target_identity(old_config):
+            return Membership.MEMBER
+        # The draft of config.json is gone as soon as the board has that file.
+        if self._has_target_identity(self._read_config(DRAFT_PATH)):
+            return Membership.UNFINISHED
+        return Membership.STRANGER
+
+    def _read_config(self, path: str) -> dict[str, Any]:
+        """Returns nothing unless the file is a configuration of Brownout's, edited or not."""
+        if path not in self._board_files or self._board_files[path][0] > MAX_STARTUP_FILE_BYTES:
+            return {}
+        config = parse_board_config(self._read_file(path))
+        return config if config.keys() >= REQUIRED_CONFIG_KEYS else {}
+
+    def _has_target_identity(self, config: Mapping[str, Any]) -> bool:
+        return bool(config) and all(config[key] == self.target.config[key] for key in ("cluster", "board"))
 
     # File ownership.
 
@@ -525,13 +568,11 @@ class FlashSession:
             self._send_within_window(encoded if index else command + encoded, BLOCK_ANSWER)
         self._send_within_window(b"" if blocks else command, LINE_ANSWER, file)
 
-    def _install_startup_file(self, file: FirmwareFile) -> None:
-        """Writes a startup file, and moves aside any file of the owner's that has the same name."""
-        self._send_file(file, DRAFT_PATH)
-        self._wait_for_writes()
-        if file.path in self._board_files and not self._is_brownout_file(file.path):
-            self._remove_or_back_up(file.path)
-        self._send_command(encode_command(f"m {DRAFT_PATH} {file.path}"))
+    def _install_draft(self, path: str) -> None:
+        """Makes the draft a startup file, and moves aside any file of the owner's that has the same name."""
+        if path in self._board_files and not self._is_brownout_file(path):
+            self._remove_or_back_up(path)
+        self._send_command(encode_command(f"m {DRAFT_PATH} {path}"))
 
     def _wait_for_writes(self) -> None:
         """Waits until everything that was sent has been written."""

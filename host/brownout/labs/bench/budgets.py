@@ -124,7 +124,7 @@ def record_flash_erases(ledger: WearLedger, targets: Sequence[FlashTarget], resu
         target.board: {file.path: len(file.data) for file in target.firmware.files} for target in targets
     }
     erases = {
-        result.board: JOURNAL_BLOCKS * result.genesis
+        result.board: JOURNAL_BLOCKS * (result.genesis or result.awaits_readmission)
         + sum(_blocks_for_file(sizes[result.board].get(path, 0)) for path in result.written)
         + len(result.removed)
         for result in results
