@@ -36,7 +36,8 @@ def not_ready_message(folder: Path, last_log_line: str) -> str:
         (-2, "no access point in range has the name given in [wifi]"),
         (202, "the access point refuses the `password` of [wifi]"),
         (-3, "the access point refuses the `password` of [wifi]"),
-        (1001, ""),
+        (1001, "the board gets no address in time (is DHCP on?)"),
+        (1000, ""),
     ],
 )
 def test_wifi_status_code_is_explained(tmp_path: Path, status: int, explanation: str) -> None:
