@@ -6,6 +6,7 @@ import shlex
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from ..config.rig.file import Rig, parse_rig
@@ -20,6 +21,7 @@ from ..subjects.own_firmware.projects.imitated_links import (
     WEB,
     list_imitated_links,
 )
+from ..subjects.own_firmware.wizard.boot_check import BootTrier, interview_until_it_boots
 from ..subjects.own_firmware.wizard.field_outages import (
     MAX_WATCHED_KEEP_ALIVE_S,
     FaultTargets,
@@ -46,11 +48,17 @@ class CampaignOptions:
     stand_ins: StandIns = field(default_factory=StandIns)
 
 
-def interview_with_notes(observations: OutputCapture, given_patterns: PatternOptions) -> Interview:
+def interview_with_notes(
+    observations: OutputCapture, given_patterns: PatternOptions, try_boot: BootTrier | None = None
+) -> Interview:
     """Also prints notes. Raises UsageError if one of the user's patterns is too slow for a line that was heard."""
     for protocol in sorted(observations.unsupported_protocols):
         echo_line(f"note      {describe_unsupported_protocol(protocol)}", err=True)
-    interview = interview_user(observations, given_patterns, _prompt_for_choice)
+    if try_boot is None:
+        interview = interview_user(observations, given_patterns, _prompt_for_choice)
+    else:
+        notify = partial(echo_line, err=True)
+        interview = interview_until_it_boots(observations, given_patterns, _prompt_for_choice, try_boot, notify)
     notes = [
         *describe_stored_value_coverage(interview.under_test, observations.distinct_lines),
         *_describe_links(interview, observations),
@@ -102,7 +110,7 @@ def _describe_signs_of_work(interview: Interview, observations: OutputCapture) -
     if observations.ignored_request and not under_test.ask:
         yield "no test message was answered, so the run sends none; it still checks that a board subscribes again"
     if any(map(under_test.works_by_delivery, observations.lines)):
-        yield "a board shows no work, so the run checks only that the broker can pass it a message"
+        yield "a board shows no work of its own, so its health signal is that the broker can pass it a message"
     if under_test.works == RUNNING_SIGN and len(observations.lines) == 1:
         yield "the board repeats no line, so a run can find a crash or a lost connection, but cannot rule out a hang"
     if request := under_test.ask:

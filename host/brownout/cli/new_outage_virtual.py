@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from ..config.campaign.file import CampaignPart, load_campaign
+from ..config.campaign.file import Campaign, CampaignPart, load_campaign
 from ..config.campaign.shared_state import OTHERS
 from ..config.campaign.under_test import UnderTest, is_index_url
 from ..config.rig.file import Rig, load_rig
 from ..config.rig.health_checks import BoardOverrides
 from ..contracts import Support
-from ..errors import NotSimulatedError, UsageError
+from ..errors import NotSimulatedError, RigError, UsageError
 from ..labs.virtual import VirtualSpec
 from ..subjects.own_firmware.lab import command_for_search
 from ..subjects.own_firmware.projects.project import Project, list_roles, load_project
 from ..subjects.own_firmware.wizard import wizard
+from ..subjects.own_firmware.wizard.boot_check import BootOutcome, plan_boot
 from ..subjects.own_firmware.wizard.cluster_interview import limit_election
 from ..subjects.own_firmware.wizard.cluster_suggestions import do_clients_talk
 from ..subjects.own_firmware.wizard.field_outages import FaultTargets
@@ -36,6 +38,7 @@ from .common import find_local_rig_files
 from .new_outage_steps import RIG_FILE, CampaignOptions, adapt_fault_targets, interview_with_notes, print_next_steps
 from .printing import echo_line
 
+BOOT_SEED = 1
 MAX_IDLE_SHARE = 0.1  # of a processor, for boards that mostly wait
 TRIAL_SETTINGS = (
     "program",
@@ -63,8 +66,14 @@ def write_campaign(
         observations = try_virtual_boards(rig, board_count or 1, trial, notify)
         if board_count is None and do_clients_talk([*observations.clients.values()] * 2):
             notify(HEARS_ITSELF_NOTE)
-    interview = interview_with_notes(observations, options.patterns)
     settings, path = trial.under_test, options.path
+
+    def try_boot(answers: UnderTest) -> BootOutcome:
+        boards = [*observations.lines]
+        campaign = plan_boot(_add_trial_settings(answers, settings, boards), len(boards))
+        return _boot(campaign, load_rig("sim") if can_simulate else rig)
+
+    interview = interview_with_notes(observations, options.patterns, try_boot)
     for name in interview.idle_boards:
         notify(f"warning: {name} showed no health signal, so a run will fail it; have it print a line regularly")
     under_test = _add_trial_settings(interview.under_test, settings, [*observations.lines])
@@ -95,6 +104,23 @@ def write_campaign(
     campaign = CampaignPart.of(campaign.subject).with_paths_from(campaign, path.parent)
     write_output(path, wizard.format_without_secrets(campaign, str(path), rig_name, options.stand_ins))
     print_next_steps(fault_targets, path, rig_name if rig_text is None else None)
+
+
+def _boot(campaign: Campaign, rig: Rig) -> BootOutcome:
+    """Runs a campaign as `brownout run` does, and keeps nothing of it."""
+    from .. import runner
+    from ..config.campaign.planner import plan
+    from ..labs.simulated.runs import simulate
+
+    try:
+        if rig.place.imports_firmware:
+            return BootOutcome.from_checks(simulate(plan(campaign, rig, BOOT_SEED), rig, traced=False).checks)
+        with tempfile.TemporaryDirectory(prefix="brownout-") as folder:
+            return BootOutcome.from_checks(runner.run(campaign, rig, BOOT_SEED, Path(folder)).document["checks"])
+    except NotSimulatedError:
+        return _boot(campaign, load_rig("virtual"))
+    except RigError as error:
+        return BootOutcome(has_started=False, problem=str(error))
 
 
 def _add_trial_settings(answers: UnderTest, settings: UnderTest, boards: Sequence[str]) -> UnderTest:

@@ -451,7 +451,7 @@ REQUEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.ask]", "A test message that
         "console", None),
     "retain": Key(BOOLEAN, "whether the message is published with MQTT's retain flag", False),
     "also_without": Key(BOOLEAN, "with `by_kind`, repeats each outage without these messages, which may hide a missed"
-        " update of `state`", False),
+        " report or update of `state`", False),
     "unanswered": Key(BOOLEAN, "whether the message only makes a board work or write. Otherwise a run in which no board"
         " answers it is `unknown`", False),
 })  # fmt: skip

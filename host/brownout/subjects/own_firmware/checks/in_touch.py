@@ -71,5 +71,5 @@ def report_lost_contacts(run: Run, findings: Findings) -> None:
         elif run.fair_ns(from_ns, next_ns, receiver) < owed.timeout_ns:
             findings.open(f"{detail}; it was not watched for long enough", evidence)
         else:
-            advice = Diagnosis(remedy="keep looking for a peer that has gone, and give every wait for it a timeout")
+            advice = Diagnosis(remedy="keep looking for a peer that has gone, and take it back when it answers")
             findings.wrong(detail + advice, evidence, kind=FindingKind.REFUSAL, peers=[sender])

@@ -65,12 +65,14 @@ REMEDIES_BY_CHECK = {
     "comes back": "give every wait a timeout, and start a watchdog",
     "crashes": "fix the crash, whose console lines are in the report",
     "remembers": "keep the old copy until the new one is complete, and report a value as stored only then",
-    "reconnects": "wait a second or more between two attempts",
+    "reconnects": "notice when a connection is gone, and open it again",
     "works alone": "do the local work between attempts to connect, and give each attempt a short timeout",
     "agreement": "send the state again from time to time, with a version that tells which is newer, and break ties",
     "one leader": "have the leader announce itself all the time, and step down when it hears one of higher rank",
     "reset reasons": "read the reset reason before anything overwrites it",
 }
+REMEDIES_BY_RULE = {"too many attempts": "wait a second or more between two attempts"}
+DISAGREEMENT_CHECKS = frozenset(("agreement", "one leader"))
 
 
 class Explanation(NamedTuple):
@@ -231,12 +233,20 @@ def _explain_violations(
     if "still listens" in violations and Rule.IDLE_AFTER_LOGIN in rules:
         # `comes back` only guesses what the other check has seen.
         violations = {check: finding for check, finding in violations.items() if check != "comes back"}
+    has_disagreed = not DISAGREEMENT_CHECKS.isdisjoint(violations)
+    if has_disagreed and "comes back" in violations and not _is_diagnosed(violations["comes back"]):
+        # A health signal that shows the state is missing while that is wrong, although the board is not stuck.
+        violations = {check: finding for check, finding in violations.items() if check != "comes back"}
     # Findings with the same place have one cause.
     by_place: dict[str, tuple[str, FindingDocument]] = {}
     for check, finding in violations.items():
         by_place.setdefault(finding.get("place", check), (check, finding))
     details, causes, remedies = zip(*map(_shorten_finding, by_place.values()), strict=True)
     return Explanation(". Also: ".join(dict.fromkeys(details)), "; ".join(causes), remedies[0])
+
+
+def _is_diagnosed(finding: FindingDocument) -> bool:
+    return bool(finding.get("remedy") or finding.get("place"))
 
 
 def _explain_untested_partition(run: Run, checks: Sequence[Check], kind: str) -> str:
@@ -273,7 +283,7 @@ def _shorten_finding(check_and_finding: tuple[str, FindingDocument]) -> Explanat
     if finding.get("rule") == Rule.NO_WEB_CALL and (place or finding.get("cause")):
         # The board's sign of work may have gone on, so nothing else in its row says what is wrong.
         text = f"its web requests stopped; {text}"
-    remedy = finding.get("remedy") or REMEDIES_BY_CHECK.get(check, "")
+    remedy = finding.get("remedy") or REMEDIES_BY_RULE.get(finding.get("rule", "")) or REMEDIES_BY_CHECK.get(check, "")
     # What happened names boards, values and times, which differ between outages with one cause.
     rule = f"{check}: {finding.get('rule') or finding.get('kind', '')}"
     cause = keep_own_lines(place) if place else finding.get("cause") or f"{rule}: {remedy}"

@@ -85,7 +85,7 @@ def _list_state_choices(
 ) -> list[StateChoice]:
     """For a project, what a press was seen to change on several boards comes first, whatever its words."""
     survey = capture.survey
-    choices = cluster_suggestions.suggest_states(capture.lines, all_suggestions, under_test)
+    choices = cluster_suggestions.suggest_states(capture, all_suggestions, under_test)
     if not survey.presses:
         return choices
     known_signs = {choice.sign for choice in choices}
@@ -104,7 +104,7 @@ def _suggest_pressed_states(under_test: UnderTest, capture: OutputCapture) -> li
     """The lines and the outputs that the boards showed while their buttons were tried."""
     survey = capture.survey
     lines = {board: [(0.0, text) for text in survey.list_lines(board)] for board in capture.lines}
-    choices = cluster_suggestions.suggest_states(lines, [], under_test)
+    choices = cluster_suggestions.suggest_states(OutputCapture(lines), [], under_test)
     for text in survey.list_common_outputs():
         choices.append(StateChoice(StateSign(expression=text), f"the output {text}", False))
     return choices
@@ -164,4 +164,7 @@ def limit_requests(under_test: UnderTest, capture: OutputCapture) -> UnderTest:
         return under_test
     common_topics = cluster_suggestions.list_common_subscriptions([*capture.clients.values()])
     is_shared = any(topic_matches_sub(topic, request.topic) for topic in common_topics)
-    return replace(under_test, ask=None if is_shared else replace(request, also_without=bool(under_test.inputs)))
+    return replace(
+        under_test,
+        ask=None if is_shared else replace(request, also_without=request.also_without or bool(under_test.inputs)),
+    )

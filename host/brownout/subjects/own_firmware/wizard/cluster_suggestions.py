@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import permutations
+from itertools import islice, permutations
 from typing import Any, NamedTuple, TypeVar
 
 from paho.mqtt.client import topic_matches_sub
@@ -18,7 +18,8 @@ from ....config.campaign.shared_state import StateSign
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
 from ....config.rig.health_checks import MAX_PATTERN_LENGTH, BoardOverrides, HealthCheckSpec
 from ....util.patterns import TimeLimitedPattern
-from .listening import ObservedMqttClient, TimedTexts
+from .listening import ObservedMqttClient, OutputCapture, TimedTexts
+from .lists import find_list_spans
 from .suggestions import (
     FAILURE_WORDS,
     KEY_VALUE_PAIR,
@@ -27,6 +28,7 @@ from .suggestions import (
     patterns_for_lines,
     regex_parts_for_text,
 )
+from .trial_faults import LONE_START_S
 
 STATE_WORDS = re.compile(
     r"state|colou?r|\bmode|preset|scene|pattern|level|bright|\bshow|\bvalue|setpoint|\bis\b|\boff\b"
@@ -36,6 +38,10 @@ STATE_WORDS = re.compile(
 LEADER_WORDS = re.compile(r"\b(?:lead(?:er|ing|s)?|master|root|primary|coordinator)\b", re.IGNORECASE)
 FOLLOWER_WORDS = re.compile(r"\b(?:follow\w*|slave|backup|standby|step\w* down)\b", re.IGNORECASE)
 LAST_WORD = re.compile(r"(?<=[\s:=])(?P<value>[^\s:=]+|\([^()]*\))$")
+# A label ends with a colon or an equals sign, or before a number, a bracket or a word with a comma.
+LABEL_END = re.compile(r"(?:: +|= *|(?<=[A-Za-z]{3}):|(?<=[A-Za-z]) +(?=[\[({'\"]|\S*[\d,]))(?=[^\s=:])")
+FIRST_WORD = re.compile(r"^[^A-Za-z]*[A-Za-z_]+ +(?=[A-Za-z])")  # the label, if there are only words after it
+MAX_LABELS = 4  # in one line
 SettingsT = TypeVar("SettingsT", UnderTest, BoardOverrides)
 
 
@@ -64,41 +70,106 @@ def do_clients_talk(clients: Sequence[ObservedMqttClient]) -> bool:
 
 
 def suggest_states(
-    lines: Mapping[str, TimedTexts], suggestions: Sequence[Suggestion], under_test: UnderTest
+    capture: OutputCapture, suggestions: Sequence[Suggestion], under_test: UnderTest
 ) -> list[StateChoice]:
     """Values that several boards printed alike in the end, and topics that each has. The likeliest comes first."""
+    echoes = [
+        TimeLimitedPattern(one.health_check[1]) for one in suggestions if one.is_echo and LINE in one.health_check
+    ]
     last_values: dict[str, dict[str, str]] = defaultdict(dict)  # by pattern, and then by board
     examples: dict[str, str] = {}
-    for board, board_lines in lines.items():
+    for board, board_lines in capture.lines.items():
         for text in reversed(dict.fromkeys(text for _, text in reversed(board_lines))):
-            for pattern, value in iter_value_patterns(text):
+            for pattern, value in () if any(echo.search(text) for echo in echoes) else iter_value_patterns(text):
                 last_values[pattern][board], examples[pattern] = value, text
-    choices = []
+
+    choices: list[StateChoice] = []
+    shared_lengths: dict[StateSign, int] = {}  # of the values that come from peers; a list says more than its length
     for pattern, values in last_values.items():
         if len(values) > 1 and len({*values.values()}) == 1:
-            is_likely = bool(STATE_WORDS.search(pattern.replace("<value>", "")))
-            example = f'"{examples[pattern]}": {min(values.values())}'
-            choices.append(StateChoice(StateSign(line=pattern), example, is_likely))
+            sign, value = StateSign(line=pattern), min(values.values())
+            is_list = any(first <= len("label ") for first, _ in find_list_spans(f"label {value}"))
+            history = _ValueHistory(capture, pattern, values)
+            if history.is_steady and history.comes_from_peers and (is_list or history.has_settled_early):
+                shared_lengths[sign] = len(value)
+            has_state_words = bool(STATE_WORDS.search(pattern.replace("<value>", "")))
+            is_likely = has_state_words or sign in shared_lengths or (is_list and history.is_steady and history.recurs)
+            choices.append(StateChoice(sign, f'"{examples[pattern]}": {value}', is_likely))
     for suggestion in suggestions:
         kind, topic = suggestion.health_check
         names = {board: under_test.topic_for_board(board, "{board}") for board in suggestion.topic_names}
-        if kind == TOPIC and "{board}" in topic and len(names) > 1 and names == suggestion.topic_names:
+        is_own_topic = kind == TOPIC and "{board}" in topic and not suggestion.is_echo
+        if is_own_topic and len(names) > 1 and names == suggestion.topic_names:
             choices.append(StateChoice(StateSign(topic=topic), topic, bool(STATE_WORDS.search(topic))))
-    return sorted(choices, key=lambda choice: not choice.is_likely)
+    return sorted(choices, key=lambda choice: (-shared_lengths.get(choice.sign, 0), not choice.is_likely))
+
+
+class _ValueHistory:
+    """How a value came about in the last boot. final_values: by board, as they were printed last."""
+
+    def __init__(self, capture: OutputCapture, pattern: str, final_values: Mapping[str, str]) -> None:
+        self._capture, self._pattern, self._final_values = capture, TimeLimitedPattern(pattern), final_values
+        self._start_s = max(capture.start_times_s, default=0.0)
+        self._values = {board: self._read_values(capture.lines[board], self._start_s) for board in final_values}
+        other_times_s = (
+            at_s for board, values in self._values.items() for at_s, value in values if value != final_values[board]
+        )
+        self._last_other_s = max(other_times_s, default=self._start_s)  # when a board last showed another value
+
+    def _read_values(self, lines: TimedTexts, since_s: float = 0.0) -> TimedTexts:
+        matches = ((at_s, self._pattern.search(text)) for at_s, text in lines if at_s >= since_s)
+        return [(at_s, match["value"]) for at_s, match in matches if match]
+
+    @property
+    def is_steady(self) -> bool:
+        """A counter or a clock is alike only because the boards have started together."""
+        end_s = max(self._capture.ended_s, *(lines[-1][0] for lines in self._capture.lines.values() if lines))
+        return self._last_other_s <= (self._start_s + end_s) / 2
+
+    @property
+    def has_settled_early(self) -> bool:
+        """Otherwise a board that was started apart may just not have got as far."""
+        return self._last_other_s <= self._start_s + LONE_START_S
+
+    @property
+    def recurs(self) -> bool:
+        return all(len(values) > 1 for values in self._values.values())
+
+    @property
+    def comes_from_peers(self) -> bool:
+        """Whether a board ended with another value when it was started apart from the others."""
+        apart = self._capture.lone_lines
+        return any(
+            values[-1][1] != final_value
+            for board, final_value in self._final_values.items()
+            if (values := self._read_values(apart.get(board, [])))
+        )
 
 
 def iter_value_patterns(text: str) -> Iterator[tuple[str, str]]:
-    """Yields (pattern, value) for each part of a line that may be a value: its last word, or one that has a name."""
+    """Yields (pattern, value) for each part of a line that may be a value.
+
+    That is a word with a name, the last word, or all that follows a label. A part of a list is none.
+    """
     if not can_serve_as_health_check(text) or any(
         words.search(text) for words in (FAILURE_WORDS, LEADER_WORDS, FOLLOWER_WORDS)
     ):
         return
-    matches = {match.start("value"): match for match in (*KEY_VALUE_PAIR.finditer(text), *LAST_WORD.finditer(text))}
-    for start, match in matches.items():
-        value_pattern = ".+" if match.re is LAST_WORD else r"[\w.+-]+"
-        pattern = f"^{''.join(regex_parts_for_text(text[:start]))}(?P<value>{value_pattern})"
-        if len(pattern) <= MAX_PATTERN_LENGTH:
-            yield pattern, match["value"]
+    patterns_by_start = {match.start("value"): [r"[\w.+-]+"] for match in KEY_VALUE_PAIR.finditer(text)}
+    patterns_by_start |= {match.start("value"): [".+"] for match in LAST_WORD.finditer(text)}
+    for match in [*islice(LABEL_END.finditer(text), MAX_LABELS)] or FIRST_WORD.finditer(text):
+        if ".+" not in (patterns := patterns_by_start.setdefault(match.end(), [])):
+            patterns.append(".+")
+
+    list_spans = find_list_spans(text)
+    for start, value_patterns in patterns_by_start.items():
+        for value_pattern in value_patterns:
+            value = re.match(value_pattern, text[start:])
+            pattern = f"^{''.join(regex_parts_for_text(text[:start]))}(?P<value>{value_pattern})"
+            if not value or len(pattern) > MAX_PATTERN_LENGTH:
+                continue
+            if not any(first < edge < last for edge in (start, start + value.end()) for first, last in list_spans):
+                yield pattern, value[0]
 
 
 def suggest_roles(lines: Mapping[str, TimedTexts]) -> tuple[StateSign | None, StateSign | None]:

@@ -14,6 +14,7 @@ from .suggestions import device_name_in_topic
 
 NO_ANSWER = "none"
 REQUEST_PERIOD_S = 2.0
+MIN_MARGIN_S = 10.0  # by which `every_s` exceeds the period of a slow sign of work
 DEFAULT_TEXT, COMMAND_TEXT = "{count}", "1"
 TRIAL_TEXTS = (DEFAULT_TEXT, "on", "{}")  # for firmware that expects a number, a word, or JSON
 WILDCARD_LEVEL = "brownout"  # what stands for + and #
@@ -66,7 +67,7 @@ def rank_harmless_topics(topics: list[str]) -> list[str]:
 
 def choose_request_period_s(every_s: float) -> float:
     """A board that takes one message each time round its loop must not fall behind. every_s: of its sign of work."""
-    return max(REQUEST_PERIOD_S, every_s / 2)
+    return max(REQUEST_PERIOD_S, every_s / 2, every_s - MIN_MARGIN_S)
 
 
 def add_requests(

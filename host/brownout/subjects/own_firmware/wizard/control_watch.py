@@ -18,9 +18,11 @@ from .trial_labs import TrialLab
 
 MAX_WATCH_S = 1800.0
 USUAL_STEPS = 6000  # of the simulator, about a second of a processor; an unclear rhythm gets more
+LATE_STEPS = 30_000  # for a topic that has come once, beside a line that recurs
 CLEAR_PERIODS = 10  # a rhythm that has lasted for this many periods is clear
 BUDGET_SHARE = 0.6  # of the processor time that is left
 LOOK_GROWTH = 1.25  # looking for signs takes longer as the output grows, so it gets rarer
+MAX_RARE_MESSAGES = 20  # of a board; one that has sent more has had its chance to repeat a topic
 MIN_REPEATED_ERRORS = 3
 SignFinder = Callable[[float | None], list[Suggestion]]  # those that still come at that time, or now
 
@@ -87,16 +89,26 @@ def _listen_until_clear(
     early_signs = find_signs()
     last_usual_step = lab.count_steps() + USUAL_STEPS
     reserve_s = (1 - BUDGET_SHARE) * lab.read_budget_s()
+    last_late_step = lab.count_steps() + LATE_STEPS
     next_look_s = 0.0
-    while capture.uptime_s < until_s and lab.read_budget_s() >= reserve_s and not _is_half_full(capture):
+    while capture.uptime_s < until_s and lab.read_budget_s() >= reserve_s and not is_half_full(capture):
         listen()
         if lab.count_steps() > last_usual_step and capture.uptime_s > next_look_s:
-            if _is_rhythm_clear(capture, early_signs, find_signs()) and _are_web_intervals_known(lab):
+            signs = find_signs()
+            is_waiting = lab.count_steps() < last_late_step and may_report_later(capture, signs)
+            if not is_waiting and _is_rhythm_clear(capture, early_signs, signs) and _are_web_intervals_known(lab):
                 break
             next_look_s = LOOK_GROWTH * capture.uptime_s
 
 
-def _is_half_full(capture: OutputCapture) -> bool:
+def may_report_later(capture: OutputCapture, signs: Sequence[Suggestion]) -> bool:
+    """Whether a board has published, but no topic has recurred yet. That would be a better sign than any line."""
+    topics = [topic for client in capture.clients.values() for _, topic in client.topics]
+    has_rare_topic = bool(topics) and len(topics) <= MAX_RARE_MESSAGES * len(capture.clients)
+    return has_rare_topic and not any(sign.health_check[0] == TOPIC for sign in signs)
+
+
+def is_half_full(capture: OutputCapture) -> bool:
     """What a capture no longer keeps would look like a silence."""
     outputs = (*capture.lines.values(), *(client.topics for client in capture.clients.values()))
     return any(2 * len(entries) > MAX_ENTRIES for entries in outputs)

@@ -82,6 +82,7 @@ class OutputCapture:
     ready_s: float | None = None  # when a client last logged in or subscribed
     request: PeriodicRequest | None = None  # the test messages that were sent meanwhile
     request_times_s: list[float] = field(default_factory=list)
+    unasked: OutputCapture | None = None  # if there were test messages: what fresh boards did without any
     is_harmed_by_requests: bool = False  # each text that was tried made the program raise, or stop taking messages
     ignored_request: PeriodicRequest | None = None  # one that the boards took in another boot, with no effect to see
     messages: list[tuple[float, str, str]] = field(default_factory=list)  # while test messages are sent: topic and text
@@ -94,6 +95,7 @@ class OutputCapture:
     # by board: the signs that stopped while it was parted from the others
     dependent_signs: dict[str, set[HealthCheckSpec]] = field(default_factory=dict)
     parted_lines: list[dict[str, TimedTexts]] = field(default_factory=list)  # by board, for each time they were parted
+    lone_lines: dict[str, TimedTexts] = field(default_factory=dict)  # by board: all since it was started apart
     read_clock_s: Callable[[], float] = time.monotonic
     _shape_counts: Counter[str] = field(default_factory=Counter)
 

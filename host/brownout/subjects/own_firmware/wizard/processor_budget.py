@@ -14,10 +14,13 @@ _deadline_s: ContextVar[float] = ContextVar("deadline_s", default=inf)
 
 
 class BudgetSpentError(CannotStartError):
-    def __init__(self) -> None:
+    """is_spinning: a board was seen to compute without ever sleeping."""
+
+    def __init__(self, *, is_spinning: bool) -> None:
+        remedy = "Let its loops sleep, or give" if is_spinning else "Give"
         super().__init__(
-            "the program computes or prints so much that it was not seen at work in time. Let its loops sleep, or give"
-            " --listen, which has no such limit"
+            f"the program takes so long to simulate that it was not seen at work in time. {remedy} --listen, which has"
+            " no such limit"
         )
 
 

@@ -20,6 +20,7 @@ from ....history.consoles.parser import is_start_line
 from ....history.consoles.systems import BOOT_LOADER_LINES, ROM_LINES
 from ....history.consoles.tracebacks import find_report_lines
 from .listening import ObservedMqttClient, TimedTexts
+from .lists import OPEN_ENDED_MARKS, find_pattern, mark_lists, mark_lists_in_all
 
 MAX_CHOICES = 9
 PERIOD_MARGIN_FACTOR = 3.0  # the time between two signs may be this many times the usual period
@@ -45,6 +46,12 @@ FAILURE_WORDS = re.compile(
     r"|unconfigured|not configured|waiting for (?:\w+ )?(?:wi-?fi|wlan|network|connection|broker))\b",
     re.IGNORECASE,
 )
+# These complain of a message. In a line that comes by itself they may be harmless, as in `motion: unknown`.
+REFUSAL_WORDS = re.compile(
+    r"(?<![a-z])(?:unknown|invalid|bad|wrong|illegal|malformed|rejected|denied|ignor\w+|usage|oops|nack|syntax|can't"
+    r"|un(?:supported|expected|handled|recogni[sz]ed)|no such|not (?:a|an|valid|found|understood|supported|json))\b",
+    re.IGNORECASE,
+)
 NETWORK_WORDS = re.compile(
     r"mqtt|wi-?fi|wlan|broker|publish|\bsen[dt]|connect|\bip\b|upload|http"
     r"|receiv|topic|message|\bmsg|payload|subscri|\bping",
@@ -66,8 +73,11 @@ class Suggestion:
     example: str
     periods_s: dict[str, float] = field(default_factory=dict)
     topic_names: dict[str, str] = field(default_factory=dict)  # board -> its name in the topic
-    is_answer: bool = False  # it comes right after the host's test messages
+    is_answer: bool = False  # it comes right after the host's test messages, or was seen to need them
     needs_requests: bool = False  # it was not heard before the first of those
+    is_echo: bool = False  # it only repeats a test message, or complains of it
+    also_answers: bool = False  # it comes by itself, and more often with test messages
+    is_typed: bool = False  # the user has written its expression
     has_stopped: bool = False  # in an earlier boot, although it still comes in the last
     delay_s: float = 0.0  # the longest time from a start until it first came
     last_seen_s: float = 0.0
@@ -152,20 +162,20 @@ def build_suggestions(
                 suggestion.needs_requests |= bool(request_times_s) and arrival_times_s[0] > request_times_s[0]
                 _describe_boots(suggestion, arrival_times_s, start_times_s, period_s)
 
-    def rank(candidate: Suggestion) -> tuple[bool, bool, int, bool, bool, bool, float]:
-        is_storing = SAVED_WORDS.search(candidate.example) is not None
-        period_s = max(candidate.periods_s.values(), default=0)
-        return (
-            candidate.mentions_failure,
-            candidate.has_stopped or not candidate.periods_s,
-            -len(candidate.periods_s),
-            is_storing,
-            candidate.health_check[0] == LINE,
-            candidate.is_answer,
-            period_s,
-        )
+    return sorted(suggestions_by_check.values(), key=rank_suggestion)
 
-    return sorted(suggestions_by_check.values(), key=rank)
+
+def rank_suggestion(candidate: Suggestion) -> tuple[bool, bool, bool, int, bool, bool, float]:
+    """The best sign of work has the lowest rank."""
+    return (
+        candidate.mentions_failure,
+        candidate.has_stopped or not candidate.periods_s,
+        candidate.is_answer,
+        -len(candidate.periods_s),
+        SAVED_WORDS.search(candidate.example) is not None,
+        candidate.health_check[0] == LINE,
+        max(candidate.periods_s.values(), default=0),
+    )
 
 
 def _describe_boots(
@@ -276,10 +286,11 @@ def patterns_for_lines(lines: Sequence[str]) -> dict[str, str]:
     """Maps each line to a regular expression that also matches it with other decimal or hexadecimal numbers.
 
     Lines that differ only in their numbers show whether 10 is decimal or hex, and whether `add` is a word or a number.
-    The expression for a long line leaves its middle open.
+    A list may have any length. The expression for a long line leaves its middle open.
     """
+    marked_lines = mark_lists_in_all(dict.fromkeys(lines))
     lines_by_shape: dict[str, list[str]] = defaultdict(list)
-    for line in dict.fromkeys(lines):
+    for line in dict.fromkeys(marked_lines.values()):
         lines_by_shape[NUMBER.sub("\0", line)].append(line)
     expressions = {}
     for group in lines_by_shape.values():
@@ -289,15 +300,16 @@ def patterns_for_lines(lines: Sequence[str]) -> dict[str, str]:
         for line, line_numbers in zip(group, numbers, strict=True):
             number_parts = tuple(map(_regex_for_number, line_numbers, column_patterns))
             if number_parts not in expression_by_number_parts:
-                expression_by_number_parts[number_parts] = join_with_length_limit(
-                    ["^", *_escape_around_numbers(line, number_parts)], MAX_PATTERN_LENGTH
-                )
+                end = "$" if line.endswith(OPEN_ENDED_MARKS) else ""
+                parts = ["^", *_escape_around_numbers(line, number_parts), end]
+                expression_by_number_parts[number_parts] = join_with_length_limit(parts, MAX_PATTERN_LENGTH)
             expressions[line] = expression_by_number_parts[number_parts]
-    return expressions
+    return {line: expressions[marked] for line, marked in marked_lines.items()}
 
 
 def regex_parts_for_text(text: str) -> list[str]:
-    """Returns the expression for a text with any numbers, as one part for each number and each other character."""
+    """Returns the expression for a text with any numbers, as one part for each number, list and other character."""
+    text = mark_lists(text)
     return _escape_around_numbers(
         text, [_regex_for_number(number, _number_column_pattern([number])) for number in NUMBER.findall(text)]
     )
@@ -320,9 +332,13 @@ def _escape_around_numbers(text: str, number_patterns: Sequence[str]) -> list[st
     for text_between, number_pattern in zip(NUMBER.split(text), [*number_patterns, ""], strict=True):
         for index, literal in enumerate(DECIMAL.split(text_between)):
             parts += [ANY_DECIMAL] if index else []
-            parts += [character if character == " " else re.escape(character) for character in literal]
+            parts += map(_escape_character, literal)
         parts.append(number_pattern)
     return parts
+
+
+def _escape_character(character: str) -> str:
+    return character if character == " " else find_pattern(character) or re.escape(character)
 
 
 def _number_column_pattern(column: Sequence[str]) -> str:

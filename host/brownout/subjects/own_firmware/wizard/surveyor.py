@@ -23,7 +23,7 @@ from .command_topics import rank_harmless_topics
 from .listening import REPL_BANNER
 from .processor_budget import BudgetSpentError
 from .setup_portal import browse_to_wifi_form
-from .suggestions import FAILURE_WORDS
+from .suggestions import FAILURE_WORDS, REFUSAL_WORDS
 from .survey import FLAG, OUTPUT, VARIABLE, Page, Sighting, Survey
 from .trial_labs import TrialLab, use_trial_lab
 
@@ -253,8 +253,13 @@ class Surveyor:
             last_line = "".join(self._survey.list_lines(board)[-1:])
             sighting = Sighting(board, LINE, "", last_line, len(self._survey.presses) - 1)
             self._survey.last_sightings.setdefault(board, sighting)
-        if not notices.is_lab_notice(text):
+        if not (notices.is_lab_notice(text) or self._is_complaint(text)):
             self._note(board, LINE, "", str(text))
+
+    def _is_complaint(self, text: str) -> bool:
+        """An error that our own text has caused shows no state, even if every board prints it."""
+        press = self._survey.presses[-1] if self._survey.presses else None
+        return bool(press and press.topic and REFUSAL_WORDS.search(text))
 
     def _on_line_during_visits(self, board: str, text: str) -> None:
         if report := notices.parse_expression_notice(text):

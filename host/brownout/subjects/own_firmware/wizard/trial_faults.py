@@ -53,13 +53,20 @@ class TrialFaults:
         self._lab.clock.sleep(PEER_TIMEOUT_S)
 
     def start_apart(self) -> None:
-        """Finds the signs that a board shows only once it has found the others. The boards must be off."""
+        """Finds the signs and values that a board shows only once it has found the others. The boards must be off."""
         lab, pages = self._lab, self._survey.pages
-        if not ((self._signs or pages) and self._survey.is_cluster):
+        if not self._survey.is_cluster:
             return
         with self._applying(self._list_parting_rules()):
+            start = create_capture(lab)
+            lab.on_line = start.on_console_line
             lab.switches.power.on(lab.names)
-            self._note_missing_signs(settle_s=LONE_START_S)
+            if self._signs or pages:
+                self._note_missing_signs(settle_s=LONE_START_S)
+            elif lab.is_simulated:
+                lab.clock.sleep(LONE_START_S)
+            later = self._capture.parted_lines[-1] if self._signs or pages else {}
+            self._capture.lone_lines = {board: lines + later.get(board, []) for board, lines in start.lines.items()}
             for board, page in pages.items():
                 if lab.request("visit", board, str(page.port), str(VISIT_TIMEOUT_MS), page.path)["error"]:
                     self._note_dependent_sign(board, (HTTP, page.url))

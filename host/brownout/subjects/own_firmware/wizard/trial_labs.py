@@ -97,7 +97,7 @@ def _use_simulated_lab(
 
     def require_budget() -> None:
         if read_budget_s() < 0:
-            raise BudgetSpentError
+            raise BudgetSpentError(is_spinning=any(board.activity.spins for board in lab.chips.values()))
         clock.engine.call_at(clock.now_ns() + BUDGET_LOOK_NS, require_budget)
 
     def start_and_use() -> None:

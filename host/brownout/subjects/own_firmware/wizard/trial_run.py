@@ -39,11 +39,13 @@ from ..projects.start_failures import (
 from . import command_topics
 from .control_watch import MAX_WATCH_S, StoppedWorkingError, find_flood, find_repeated_error, watch_without_faults
 from .listening import OutputCapture
+from .processor_budget import BudgetSpentError
 from .request_effects import find_first_request_s, has_effect, is_answered, list_output_since_request
 from .suggestions import Suggestion, add_period_margin_s, build_suggestions
 from .survey import Survey
 from .trial_faults import TrialFaults, create_capture
 from .trial_labs import TrialLab, use_trial_lab
+from .unasked_watch import watch_unasked
 
 POLL_INTERVAL_S = 0.1
 POLLS_PER_LOOK = 5  # looking for repetitions takes longer than a poll
@@ -108,6 +110,8 @@ def try_virtual_boards(
             capture = try_boards(replace(options, watch_s=error.worked_s))
         except StoppedWorkingError:  # another board has stopped sooner
             capture = try_boards(replace(options, watch_s=0.0))
+    if capture.request is not None:
+        capture.unasked = _try_unasked(rig, board_count, options, capture)
     if rig.place.imports_firmware:
         capture.processor_share = sum(activity.spins for activity in options.survey.activities.values())
         return capture
@@ -117,6 +121,16 @@ def try_virtual_boards(
     return capture
 
 
+def _try_unasked(rig: Rig, board_count: int, options: TrialOptions, asked: OutputCapture) -> OutputCapture | None:
+    """In a new lab, since boards may have stored a test message. None if there is no processor time left for it."""
+    try:
+        return use_trial_lab(
+            rig, board_count, options.under_test, lambda lab: watch_unasked(lab, asked, is_patient=options.is_patient)
+        )
+    except BudgetSpentError:
+        return None
+
+
 class TrialRun:
     def __init__(self, lab: TrialLab, options: TrialOptions, notify: Callable[[str], None]) -> None:
         self._lab, self._names, self._options, self._notify = lab, lab.names, options, notify
@@ -124,6 +138,7 @@ class TrialRun:
         self._capture = create_capture(lab)
         self._power, self._sleep = lab.switches.power, lab.clock.sleep
         self._has_announced_wait = lab.is_simulated
+        self._first_boot_end_s = 0.0
         self._reserve_s = 0.0  # the processor time that the search for a test message leaves for the last boots
 
     def run(self) -> OutputCapture:
@@ -198,7 +213,7 @@ class TrialRun:
 
     def _boot_with_requests(self, topics: list[str]) -> None:
         """Looks for a message that the boards answer. A crash on nonsense is no fault of theirs."""
-        first_boot = self._capture
+        first_boot, self._first_boot_end_s = self._capture, self._capture.elapsed_s
         self._reserve_s = self._lab.read_budget_s() / 2
         unanswered: dict[PeriodicRequest, OutputCapture] = {}
         period_s = command_topics.REQUEST_PERIOD_S
@@ -220,7 +235,7 @@ class TrialRun:
         self, first_boot: OutputCapture, unanswered: Mapping[PeriodicRequest, OutputCapture]
     ) -> None:
         """Goes on without test messages, unless one has an effect, or the boards show nothing else."""
-        unasked = self._capture = deepcopy(first_boot)
+        unasked = self._go_on_from(first_boot)
         asked_s = max((asked.heard_until_s - (asked.powered_s or 0.0) for asked in unanswered.values()), default=0.0)
 
         def list_needed_requests() -> list[PeriodicRequest]:
@@ -240,6 +255,12 @@ class TrialRun:
         else:
             unasked.ignored_request = next(iter(unanswered), None)
         unasked.is_harmed_by_requests = unasked.ignored_request is None
+
+    def _go_on_from(self, first_boot: OutputCapture) -> OutputCapture:
+        """Forgets the boots since the first. Their time is left out too, or it would look like a silence."""
+        self._capture = deepcopy(first_boot)
+        self._capture.started_s += first_boot.elapsed_s - self._first_boot_end_s
+        return self._capture
 
     def _can_try_more(self) -> bool:
         return self._options.is_patient and self._lab.read_budget_s() >= self._reserve_s
@@ -261,7 +282,7 @@ class TrialRun:
 
     def _try_request(self, first_boot: OutputCapture, request: PeriodicRequest) -> bool:
         """Returns whether the boards took it again and again, without an exception, and went on reporting."""
-        capture = self._capture = deepcopy(first_boot)
+        capture = self._go_on_from(first_boot)
         capture.request = request
         capture.last_reads_s.clear()
         topics = self._list_due_topics()

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ....config.campaign.file import Campaign, load_campaign
@@ -29,6 +29,7 @@ from .command_topics import NO_ANSWER, PromptFunction, add_requests, fill_in_nam
 from .field_outages import FaultTargets
 from .listening import ObservedMqttClient, OutputCapture, TimedTexts
 from .suggestions import MAX_CHOICES, PERIOD_MARGIN_FACTOR, STEADY_PERIOD_S, Suggestion
+from .unasked import rank_unasked_first
 
 STARTUP_MARGIN_FACTOR = 1.5  # the time from a start to the first sign may be this many times the one seen
 NOTICE_S = 120.0  # enough for a ping each minute, and a minute for its answer
@@ -81,12 +82,16 @@ class Interview:
     period_s: float = 1.0
     possible_local_work: Suggestion | None = None  # a line that may be such, but was not seen without a network
     is_cluster: bool = False  # the boards talk to each other
+    signs: Mapping[str, Suggestion] = field(default_factory=dict)  # the chosen sign of work, by board
 
 
-def interview_user(capture: OutputCapture, options: PatternOptions, prompt: PromptFunction) -> Interview:
+def interview_user(
+    capture: OutputCapture, options: PatternOptions, prompt: PromptFunction, failed: Collection[HealthCheckSpec] = ()
+) -> Interview:
+    """failed: signs of work that did not come when the campaign was tried."""
     prompt_unless_given = prompt if options.works is None else lambda _question, _choices, default: default
     clients = _match_clients_to_boards(capture, prompt_unless_given)
-    all_suggestions = _list_suggestions(capture, clients)
+    all_suggestions = _list_suggestions(capture, clients, failed)
 
     # What shows that a board works, and how long that may take.
     suggestion_by_board = _choose_health_checks(all_suggestions, capture, options, prompt)
@@ -102,6 +107,10 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
     working_clients = {board: client for board, client in clients.items() if board in suggestion_by_board}
     under_test, retained_command = add_requests(under_test, working_clients, prompt_unless_given, capture)
 
+    if under_test.ask and any(suggestion.also_answers for suggestion in suggestion_by_board.values()):
+        # Answers on the topic of a board's reports would hide that the reports have stopped.
+        under_test = replace(under_test, ask=replace(under_test.ask, also_without=True))
+
     # What the boards share.
     if is_cluster := cluster_interview.is_cluster(capture, [*clients.values()]):
         under_test = cluster_interview.add_shared_state(under_test, capture, all_suggestions, prompt_unless_given)
@@ -110,18 +119,27 @@ def interview_user(capture: OutputCapture, options: PatternOptions, prompt: Prom
 
     idle_boards = [board for board in capture.lines if board not in suggestion_by_board]
     unproven = None if any(local_work.values()) else _find_possible_local_work(all_suggestions)
-    return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster)
+    return Interview(under_test, idle_boards, retained_command, period_s, unproven, is_cluster, suggestion_by_board)
 
 
-def _list_suggestions(capture: OutputCapture, clients: Mapping[str, ObservedMqttClient]) -> list[Suggestion]:
+def _list_suggestions(
+    capture: OutputCapture, clients: Mapping[str, ObservedMqttClient], failed: Collection[HealthCheckSpec]
+) -> list[Suggestion]:
     """All lines, topics and pages from which the user may choose, with the best sign of work first."""
-    all_suggestions = suggestions.build_suggestions(
+    heard = suggestions.build_suggestions(
         capture.lines, clients, capture.start_times_s, capture.ended_s, capture.request_times_s
     )
-    all_suggestions = _add_pages(capture, all_suggestions)
-    all_suggestions += _suggest_delivery(capture, all_suggestions)
-    all_suggestions = cluster_interview.drop_answers(capture, all_suggestions)
-    return all_suggestions + cluster_interview.suggest_running(capture, all_suggestions)
+    heard = rank_unasked_first(capture, heard)
+
+    def drop_failed(candidates: list[Suggestion]) -> list[Suggestion]:
+        return [replace(one, periods_s={}) if one.health_check in failed else one for one in candidates]
+
+    signs = drop_failed(_add_pages(capture, [one for one in heard if not one.is_echo]))
+    signs += drop_failed(_suggest_delivery(capture, signs))
+    signs = cluster_interview.drop_answers(capture, signs)
+    signs += drop_failed(cluster_interview.suggest_running(capture, signs))
+    # An echo is no sign of work, but it may report a value that was stored.
+    return signs + [one for one in heard if one.is_echo]
 
 
 def _build_health_settings(
@@ -154,6 +172,7 @@ def _find_longest_period_s(
     periods_s = [
         suggestion.periods_s.get(board, 0)
         for suggestion in all_suggestions
+        if not suggestion.is_echo
         for board, chosen in suggestion_by_board.items()
         if suggestion.health_check in (chosen.health_check, local_work[board])
     ]
@@ -191,7 +210,7 @@ def _add_pages(capture: OutputCapture, others: list[Suggestion]) -> list[Suggest
         suggestion = pages.setdefault(page.url, Suggestion((HTTP, page.url), f"its page at port {page.port}"))
         # After an outage, a visitor may have to queue behind one that has given up.
         suggestion.periods_s[board] = round(VISIT_PAUSE_S + 2 * page.seconds, 1)
-    place = int(any(first.health_check[0] == TOPIC and first.periods_s for first in others[:1]))
+    place = int(any(first.health_check[0] == TOPIC and first.periods_s and not first.is_answer for first in others[:1]))
     return [*others[:place], *pages.values(), *others[place:]]
 
 
@@ -298,7 +317,7 @@ def _choose_health_checks(
         return dict.fromkeys(boards, _suggestion_from_pattern(options.works, all_suggestions))
     suggestion_by_board: dict[str, Suggestion] = {}
     while candidates := [
-        suggestion for suggestion in all_suggestions if {*suggestion.periods_s} - {*suggestion_by_board}
+        one for one in all_suggestions if {*one.periods_s} - {*suggestion_by_board} and not one.is_echo
     ]:
         remaining_boards = [
             board
@@ -338,6 +357,8 @@ def _suggestion_from_pattern(expression: str, all_suggestions: Sequence[Suggesti
         (LINE, expression),
         expression,
         {board: period_s for suggestion in matching for board, period_s in suggestion.periods_s.items()},
+        is_answer=any(one.is_answer for one in matching) and all(one.is_answer for one in matching if one.periods_s),
+        is_typed=True,
     )
 
 
