@@ -64,6 +64,10 @@ def test_echo_or_complaint_is_no_health_signal(answer):
     assert under_test.works_by_delivery("b1")
 
 
+def test_echo_is_none_even_if_the_board_once_heard_a_message_of_its_own():
+    assert choose(capture_asked("got {count}", capture_of([(1, "got 0")]))).works_by_delivery("b1")
+
+
 def test_signal_that_needs_messages_keeps_them():
     under_test = choose(capture_asked("moved", capture_of([])))
     assert (under_test.works, under_test.ask.topic) == (("line", "^moved"), "fan/set")

@@ -73,9 +73,7 @@ def suggest_states(
     capture: OutputCapture, suggestions: Sequence[Suggestion], under_test: UnderTest
 ) -> list[StateChoice]:
     """Values that several boards printed alike in the end, and topics that each has. The likeliest comes first."""
-    echoes = [
-        TimeLimitedPattern(one.health_check[1]) for one in suggestions if one.is_echo and LINE in one.health_check
-    ]
+    echoes = _list_echo_patterns(capture, suggestions)
     last_values: dict[str, dict[str, str]] = defaultdict(dict)  # by pattern, and then by board
     examples: dict[str, str] = {}
     for board, board_lines in capture.lines.items():
@@ -102,6 +100,14 @@ def suggest_states(
         if is_own_topic and len(names) > 1 and names == suggestion.topic_names:
             choices.append(StateChoice(StateSign(topic=topic), topic, bool(STATE_WORDS.search(topic))))
     return sorted(choices, key=lambda choice: (-shared_lengths.get(choice.sign, 0), not choice.is_likely))
+
+
+def _list_echo_patterns(capture: OutputCapture, suggestions: Sequence[Suggestion]) -> list[TimeLimitedPattern]:
+    """A line that a board also prints unasked, such as its level at the start, shows a value of its own."""
+    echoes = (one.health_check for one in suggestions if one.is_echo)
+    patterns = [TimeLimitedPattern(expression) for kind, expression in echoes if kind == LINE]
+    unasked_lines = capture.unasked.distinct_lines if capture.unasked else []
+    return [pattern for pattern in patterns if not any(map(pattern.search, unasked_lines))]
 
 
 class _ValueHistory:

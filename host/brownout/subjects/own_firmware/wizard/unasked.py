@@ -79,7 +79,7 @@ def _compare_with_own(sign: Suggestion, own_signs: Sequence[Suggestion]) -> Sugg
 
 
 class _EchoFinder:
-    """Finds the lines and topics that came only with the test messages, and repeat them or complain of them."""
+    """Finds the lines and topics that recur only with the test messages, and repeat them or complain of them."""
 
     def __init__(self, capture: OutputCapture, request: PeriodicRequest) -> None:
         self._capture, self._request = capture, request
@@ -96,13 +96,10 @@ class _EchoFinder:
         if sign.health_check[0] == TOPIC and sign.example in self._request_topics:
             return True
         request_times_s = self._capture.request_times_s
-        all_texts = self._list_texts(sign)
-        texts = [(at_s, text) for at_s, text in all_texts if at_s > request_times_s[0]][-MAX_COMPARED_TEXTS:]
+        texts = [entry for entry in self._list_texts(sign) if entry[0] > request_times_s[0]][-MAX_COMPARED_TEXTS:]
         is_quoted = 2 * sum(self._speaks_of_request(text) for _, text in texts) > len(texts)
         is_counted = "{count}" in self._request.text and _repeats_counts(texts, request_times_s)
-
-        # A line that a board also prints at its start, such as its level, shows a value of its own.
-        return (is_quoted or is_counted) and not self._is_printed_unasked(sign, first_s=all_texts[0][0])
+        return is_quoted or is_counted
 
     def _list_texts(self, sign: Suggestion) -> TimedTexts:
         """The lines of this kind, or the last level and the payload of these messages."""
@@ -116,13 +113,6 @@ class _EchoFinder:
     def _speaks_of_request(self, text: str) -> bool:
         is_complaint = FAILURE_WORDS.search(text) or REFUSAL_WORDS.search(text)
         return bool(is_complaint or self._request_text.search(text) or any(one in text for one in self._request_topics))
-
-    def _is_printed_unasked(self, sign: Suggestion, first_s: float) -> bool:
-        if sign.health_check[0] != LINE:
-            return False
-        pattern, unasked = TimeLimitedPattern(sign.health_check[1]), self._capture.unasked
-        unasked_lines = unasked.distinct_lines if unasked else []
-        return first_s < self._capture.request_times_s[0] or any(map(pattern.search, unasked_lines))
 
 
 def _repeats_counts(texts: TimedTexts, request_times_s: Sequence[float]) -> bool:
