@@ -48,7 +48,7 @@ class Subject(SubjectPart):
     has_clients = True  # clients send requests, so that progress is due, and they examine each board at the end
     reports_state = False  # its boards report their boots and what they hold, in the events of Brownout's schema
     may_serve_reads_alone = False  # a `get` may succeed while no write can, so downtime is that of the writes
-    crashes_show_on_console = False  # a crash is known only by what the board prints
+    is_seen_from_outside = False  # its crashes and other events are known only by what the host receives, and when
     has_transcript = False  # the lines that each board read and wrote are recorded, for `replay --lines`
     counts_messages_of_load = False  # messages per operation are a figure, so those of the examination are kept apart
     runs_in_this_process = False  # the simulator calls its code, which is therefore deterministic and can be measured

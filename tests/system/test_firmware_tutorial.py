@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+import shlex
 from pathlib import Path
 
 import pytest
@@ -56,3 +57,30 @@ def test_lamps_end_apart_until_they_repeat_their_state(tmp_path, monkeypatch):
     passed = run_in_process(*run, folder=tmp_path)
     print(created.stderr, failed.stdout, passed.stdout, sep="")  # `pytest -s` shows what the page quotes
     assert passed.returncode == 0 and "longest catch-up" in passed.stdout
+
+
+@pytest.mark.long
+def test_controller_breaks_its_rule_and_its_model_until_it_is_fixed(tmp_path, monkeypatch):
+    page = PAGE.with_name("rules.md")
+    (tmp_path / "garden").mkdir()
+    names = "garden/valves.py", "garden/main.py", "rules.py"
+    valves, main, rules = (find_blocks(f"python file={name}", page)[0] for name in names)
+    for name, source in zip(names, (valves, main, rules), strict=True):
+        (tmp_path / name).write_text(source)
+    tables, quoted, storing = find_blocks("text", page)
+    create, run = (shlex.split(block)[1:] for block in find_blocks("sh runs-by-itself", page))
+    assert len((tables + rules).splitlines()) < 15
+    monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
+    assert run_in_process(*create, folder=tmp_path).returncode == 0
+    with (tmp_path / "outage.toml").open("a") as campaign:
+        campaign.write(tables)
+    failed = run_in_process(*run, "--all-checks", folder=tmp_path)
+    assert failed.returncode == 1
+    for line in quoted.splitlines():
+        assert " ".join(line.split()) in " ".join(failed.stdout.split())
+
+    *others, opening, closing = valves.splitlines(keepends=True)
+    (tmp_path / names[0]).write_text("".join([*others, closing, opening]))
+    (tmp_path / names[1]).write_text(main.replace("words[2]\n", "words[2]\n" + storing))
+    passed = run_in_process(*run[: run.index("--outage")], folder=tmp_path)
+    assert passed.returncode == 0, passed.stdout

@@ -84,7 +84,7 @@ def check(run: Run) -> Check:
     # PIO mostly drives lights; a program that waits for it fails other checks.
     if set(missing_peripherals) - {PIO} and run.piece.is_last:
         findings.open(f"the firmware may behave differently on a real chip; {caveat}")
-    has_console = not run.subject.crashes_show_on_console or any(run.of("line"))
+    has_console = not run.subject.is_seen_from_outside or any(run.of("line"))
     result = findings.check("no board crashed") if has_console else findings.not_tested("no board printed anything")
     detail = result.detail if caveat in result.detail else f"{result.detail}; {caveat}"
     return replace(result, detail=detail + subject_caveats)

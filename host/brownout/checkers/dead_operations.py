@@ -24,6 +24,7 @@ from .evidence import Findings, deadline
 STATE_KEY = f"{STATE_PREFIX}dead_operations"
 MAX_EXAMPLES = 4
 PROTOCOL_ADVICE = 'add "may_stay_busy": True to its row of OPERATIONS'
+APPLICATION_ADVICE = "set `may_stay_busy = true` in its table"
 PROGRAM_ADVICE = "set `may_stay_busy = true` for it in [program.declare]"
 
 
@@ -147,6 +148,7 @@ def _outlasts_deadline(run: Run, failures: Failures) -> bool:
     """Only one board may serve the operation, so each must have failed a request that came after the deadline."""
     deadline_ns = _find_deadline_ns(run, failures)
     boards = run.timeline.period_at(max(failures.last_tries_ns.values())).running.difference(run.lost_boards)
+    boards = boards.intersection(run.manifest.serving_boards.get(failures.examples[0].operation, boards))
     return bool(boards) and all(failures.last_tries_ns.get(board, 0) >= deadline_ns for board in boards)
 
 
@@ -165,11 +167,17 @@ def _describe_failures(run: Run, name: str, failures: Failures) -> str:
     )
 
 
+def _advise_on_busy_operation(run: Run) -> str:
+    if run.plan.under_test:
+        return APPLICATION_ADVICE
+    return PROGRAM_ADVICE if run.plan.program else PROTOCOL_ADVICE
+
+
 def _report_death(run: Run, name: str, failures: Failures, findings: Findings) -> None:
     findings.wrong(
         f"{_describe_failures(run, name, failures)} to all boards; the limit is {run.progress_ns / 1e9:g} s",
         *failures.examples,
         causes=[deadline(_find_deadline_ns(run, failures) - run.progress_ns, run.progress_ns, "progress_within_s")],
         kind=FindingKind.REFUSAL,
-        remedy=f"if that is normal for {name}, {PROGRAM_ADVICE if run.plan.program else PROTOCOL_ADVICE}",
+        remedy=f"if that is normal for {name}, {_advise_on_busy_operation(run)}",
     )

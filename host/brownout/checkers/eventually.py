@@ -29,6 +29,7 @@ from ..protocols.check_file import EVENTUALLY
 from ..protocols.observation_rules import ObservationRules
 from ..util.plurals import format_count
 from ..util.value_changes import describe_value_changes
+from .analysis.holdings.state_part import StatePart
 from .analysis.run.reported_states import LOST_TAIL_NS, StateChange, read_reported_states
 from .analysis.run.run import Run
 from .analysis.stats.interval_index import Span, subtract_spans
@@ -262,8 +263,9 @@ def _has_held_in_the_end(spells: Sequence[Spell]) -> bool:
 
 
 def _iter_stretches(run: Run) -> Iterator[Stretch]:
-    switchings, disturbances = _list_switchings(run), _list_disturbances(run)
+    switchings, shared_disturbances = _list_switchings(run), _list_disturbances(run)
     for group, spans in run.stretches.of_groups.items():
+        disturbances = shared_disturbances + StatePart.of(run.subject).list_disturbances(run, group)
         lasting = subtract_spans(run.stretches.across_standstills.of_groups.get(group, ()), disturbances)
         deadlines = run.timeline.iter_deadlines(lasting, run.converge_ns)
         divided = [
@@ -319,7 +321,8 @@ def _iter_certain_values(changes: Sequence[StateChange]) -> Iterator[tuple[int, 
     for at_ns in sorted({at_ns for change in changes for at_ns in (change.earliest_ns, change.latest_ns)}):
         sure_count = bisect_right(changes, at_ns, key=lambda change: change.latest_ns)
         possible = changes[max(0, sure_count - 1) : bisect_right(changes, at_ns, key=lambda change: change.earliest_ns)]
-        states = [change.shown.known for change in possible if change.shown is not None and change.shown.known]
+        reports = (change.shown for change in possible if change.shown is not None)
+        states = [report.known for report in reports if report.known is not None]
         if not (sure_count and states) or len(states) < len(possible):
             yield at_ns, None
             continue

@@ -48,7 +48,8 @@ class GroupProgressChecker(ProgressChecker):
         return operations if group["needs"] else select_writes(run, operations) or operations
 
     def _are_enough(self, requests: Sequence[Request], members: frozenset[str], middle_ns: int, until_ns: int) -> bool:
-        boards = {self._board} if self._board else members
+        serving = (self._run.manifest.serving_boards.get(name, members) for name in self._group["operations"])
+        boards = {self._board} if self._board else members & frozenset().union(*serving)
         has_asked_all = boards <= {request.board for request in requests} and len(requests) >= MIN_STALLED_REQUESTS
         return has_asked_all and not self._was_answered(requests[0].at_ns, requests[-1].at_ns)
 

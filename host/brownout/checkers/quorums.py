@@ -15,6 +15,7 @@ from ..protocols.registry import ALL_VOTERS, HUB
 from .analysis.run.run import Run, implied_next_height
 from .analysis.stats.interval_index import IntervalIndex
 from .analysis.timeline.boots import Boot
+from .analysis.timeline.excuses import RETURNING
 from .analysis.timeline.link_faults import HOST, Link
 from .analysis.timeline.stretches import overlaps_of
 
@@ -28,7 +29,7 @@ class QuorumTimeline:
         self._run, self._needs = run, needs
         self._stretches = run.stretches.across_standstills if across_standstills else run.stretches
         lapses = [(board, *lapse) for board in run.voters for lapse in _find_voting_lapses(run, board)]
-        absences = [*run.stretches.list_impairments(), *lapses]
+        absences = [*run.stretches.list_impairments(), *run.stretches.list_impairments((RETURNING,)), *lapses]
         self._absences = IntervalIndex(absences, lambda absence: absence[1:])
         period_starts_ns = (period.from_ns for period in run.timeline.periods)
         self._changes_ns = sorted({*period_starts_ns, *(until_ns for _, _, until_ns in absences)})

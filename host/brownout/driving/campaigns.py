@@ -28,7 +28,9 @@ def load_blank_campaign(source: str | None, name: str) -> Campaign:
         written = parse_campaign(TomlTable({"campaign": {"name": name, "duration_s": NOMINAL_DURATION_S}}, "Lab()"))
     else:
         written = load_campaign(source)
-    blank = _remove_steps(written) if written.under_test is None else _remove_outages(written)
+    blank = _remove_steps(written) if written.subject.has_clients else written
+    if blank.under_test is not None:
+        blank = _remove_outages(blank)
     return replace(blank, name=name, duration_s=NOMINAL_DURATION_S, repeat=1, expects=(), is_driven=True)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
@@ -9,14 +10,15 @@ from typing import Any
 from ..config.campaign.fault_spec import MAX_DURATION_S
 from ..config.campaign.workload import ANY_CLIENT, LoadPeriod, PlannedOperation
 from ..execution.script.client_script import ClientScriptInjector
+from ..execution.script.client_steps import ClientSteps
 from ..execution.script.moments import Moment
 from ..history.types import Operation
-from .script import STEP_S, OpenScript
+from .script import LEAD_S, STEP_S, OpenScript
 
 OWN_CLIENT = 1  # it sends all requests of a test that waits for each answer
 
 
-class OpenClientScript(OpenScript, ClientScriptInjector):
+class OpenClientSteps(OpenScript, ClientSteps):
     """Requests and periods of load are known by their index in `operations` and in `loads`."""
 
     def open(self) -> None:
@@ -25,6 +27,8 @@ class OpenClientScript(OpenScript, ClientScriptInjector):
         self._requests.operations = self.operations
         self._last_own_index: int | None = None  # of the last request of OWN_CLIENT
         self._can_join_last_step = False
+        self._last_sent: list[int] = []  # the requests of the last step
+        self._sent_before_faults: set[int] = set()
         self.loads: list[LoadPeriod] = []
         self.open_loads: list[int] = []
 
@@ -33,8 +37,18 @@ class OpenClientScript(OpenScript, ClientScriptInjector):
         super().sleep(seconds)
 
     def take_step(self, moment: Moment) -> None:
+        if moment.starts and moment.at_s == self._last_step_s:
+            self._sent_before_faults.update(self._last_sent)
         super().take_step(moment)
         self._can_join_last_step = bool(moment.requests)
+        self._last_sent = list(moment.requests)
+
+    def find_next_fault_s(self) -> float:
+        """A fault right after requests has to meet them in flight, so it begins within this very millisecond."""
+        if all(map(self.find_ended, self._last_sent)):
+            return self.find_next_step_s()
+        now_ms = math.ceil((self.campaign_clock.elapsed_s() - LEAD_S) * 1000)
+        return max(self._last_step_s, now_ms / 1000)
 
     # Requests.
 
@@ -55,9 +69,17 @@ class OpenClientScript(OpenScript, ClientScriptInjector):
         moment = Moment(entry.at_s, requests=[index])
         if entry.at_s == self._last_step_s:  # it is a part of that step, for which the clock has stopped already
             self._give_requests(moment)
+            self._last_sent.append(index)
             self.script_record["steps"] += 1
         else:
             self.take_step(moment)
+
+    def list_operations(self) -> tuple[PlannedOperation, ...]:
+        """The requests so far, as a campaign has to have them to take the same steps."""
+        return tuple(
+            replace(entry, before_faults=index in self._sent_before_faults)
+            for index, entry in enumerate(self.operations)
+        )
 
     def find_ended(self, index: int) -> Operation | None:
         """That request, once it has an answer or has timed out."""
@@ -91,3 +113,7 @@ class OpenClientScript(OpenScript, ClientScriptInjector):
 
     def _is_load_under_way(self) -> bool:
         return self._workload.loop.pending_count > self._requests.count_pending()
+
+
+class OpenClientScript(OpenClientSteps, ClientScriptInjector):
+    """The open script of boards that run protocols or a program."""

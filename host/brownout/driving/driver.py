@@ -189,6 +189,15 @@ class Driver:
         self.take_step(begin, f"{kind} {', '.join(map(format_keys, keys_of_each))}")
         return faults
 
+    def give_input(self, call: str, keys: Mapping[str, Any], action: str) -> None:
+        """keys: those of an entry of `inputs`, without its time."""
+        self.require_own_thread()
+        try:
+            job = self.session.read_input(call, keys)
+        except UsageError as error:
+            raise error.with_traceback(None) from None
+        self.take_step(job, action)
+
     def _convert_keys(self, keys: Mapping[str, Any]) -> dict[str, Any]:
         """Python code may give a tuple for a list, a board's name for a list of one, and `from_` for `from`."""
         values = {name.removesuffix("_"): _convert_to_lists(value) for name, value in keys.items()}
@@ -265,7 +274,7 @@ class Driver:
             self.wait(partial(session.has_shown_state, board), STATE_TIMEOUT_S, f"{board} to show its state")
         if session.state_fetcher is not None:
             return self._fetch_state(session.state_fetcher, board)
-        if session.plan.rung != "sim" and session.plan.subject.has_clients:
+        if session.plan.rung != "sim" and session.has_late_reports:
             self.pass_time(session.find_report_delay_s())  # a board's answer may overtake its report
         return session.observe(board) or {}
 
@@ -343,9 +352,9 @@ class Driver:
 
 def _choose_session_class(campaign: Campaign) -> type[DrivenSession]:
     if campaign.under_test is not None:
-        from .own_firmware import DrivenOwnFirmware
+        from .own_firmware import DrivenApplication, DrivenOwnFirmware
 
-        return DrivenOwnFirmware
+        return DrivenApplication if campaign.subject.has_clients else DrivenOwnFirmware
     if RunPart.of(campaign.subject).choose_session(campaign, runner.run) is not RunSession:
         raise UsageError(f"{campaign.source}: a lab cannot drive servers; run the file with the fixture `campaign`")
     return DrivenReplicas

@@ -136,6 +136,11 @@ class Lab:
         """
         return Load(self._driver)
 
+    def publish(self, topic: str, text: str) -> None:
+        """For unchanged firmware: publishes an MQTT message. With `{board}` in the topic, each board gets one."""
+        boards = {"boards": self.boards} if isinstance(topic, str) and "{board}" in topic else {}
+        self._driver.give_input("publish", {"topic": topic, "text": text, **boards}, f"publish {text!r} on {topic}")
+
     # Faults.
 
     def fault(self, kind: str, **keys: Any) -> Fault:
@@ -257,12 +262,24 @@ class Board:
         return f"lab[{self.name!r}]"
 
     def observe(self) -> dict[str, Any]:
-        """What `observe` of your protocol returns. For unchanged firmware, the values of its `state`, by their keys.
+        """What `observe` of your protocol returns. For unchanged firmware, the values of `observe` and `state`.
 
         It is the whole state at one instant. Raises UsageError if the board is off, LeftOutError if it has too little
         memory to supply its state, and TimeoutError if it does not answer.
         """
         return self._driver.observe(self.name)
+
+    def type(self, text: str) -> None:
+        """For unchanged firmware: types a line on the console."""
+        self._driver.give_input("type", {"boards": [self.name], "text": text}, f"type {text!r} on {self.name}")
+
+    def press(self, pin: int, for_s: float = 0.3, level: float = 0) -> None:
+        """For a virtual MicroPython board: drives an input to `level`, and returns once it has let it go again.
+
+        With `for_s=0`, the pin keeps that level.
+        """
+        keys = {"boards": [self.name], "pin": pin, "for_s": for_s, "level": level}
+        self._driver.give_input("press", keys, f"press pin {pin} of {self.name}")
 
     def expect(self, pattern: str | re.Pattern[str], timeout_s: float = 10.0) -> re.Match[str]:
         """For unchanged firmware: waits for a console line in which this regular expression is found.

@@ -1,24 +1,41 @@
-"""A driven run of unchanged firmware: its console, and the state and role that it shows."""
+"""A driven run of unchanged firmware: its inputs, its console, and the values and role that it shows."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from copy import deepcopy
+from dataclasses import asdict, replace
+from functools import partial
 from typing import Any
 
 from ..config.campaign.fault_spec import FaultSpec
+from ..config.campaign.shared_state import BoardInput, read_input
 from ..config.campaign.slow_boots import restarts_boards
+from ..config.campaign.workload import PlannedOperation
 from ..config.faults.planned import PlannedFault
+from ..config.faults.topics import MAX_REQUEST_LENGTH
 from ..errors import UsageError
 from ..execution.base_session import BaseSession
-from ..execution.script.moments import has_trigger
+from ..execution.script.moments import Moment, has_trigger
 from ..history.stand_ins import StandIns
+from ..subjects.own_firmware.lab import require_possible_inputs
 from ..subjects.own_firmware.lab.agreement_monitor import REACTION_NS
+from ..subjects.own_firmware.lab.inputs import DueInput
 from ..subjects.own_firmware.lab.outage_script import OutageScriptInjector
 from ..subjects.own_firmware.lab.session import OutageSession
+from ..subjects.own_firmware.serving.campaign import require_serving_boards
+from ..subjects.own_firmware.serving.injectors import ServingScript
+from ..subjects.own_firmware.serving.operations import name_operation
+from ..subjects.own_firmware.serving.session import ServingSession
+from ..util.toml_reader import TomlTable
+from .client_script import OpenClientSteps
+from .clients import DrivenClients
 from .consoles import Consoles
 from .script import OpenScript
 from .session import DrivenSession
+
+PIN_SETTLING_S = 0.15  # a board looks at its driven pins every 50 ms
 
 
 class OpenOutageScript(OpenScript, OutageScriptInjector):
@@ -43,12 +60,31 @@ class OpenOutageScript(OpenScript, OutageScriptInjector):
     def wait_until_fault_can_start(self, fault: PlannedFault) -> None:
         """Returns at once, since a test may well hit a board that has not recovered yet."""
 
+    def give_input(self, entry: BoardInput) -> None:
+        """Returns once the board has had the time to notice the end of a press."""
+        assert entry.at_s is not None
+        self._inputs.append(DueInput(entry.at_s, len(self._entries), 1))
+        self._entries.append(entry)
+        self.take_step(Moment(entry.at_s, inputs=[len(self._inputs) - 1]))
+        if entry.pin is not None:
+            self.sleep(entry.for_s + PIN_SETTLING_S)
+
+    @property
+    def entries(self) -> list[BoardInput]:
+        """The campaign's own inputs, and then those that were given."""
+        return self._entries
+
     def let_finished_faults_end(self, at_s: float, waited_s: float) -> None:
         """Ends none, since a fault lasts until the user's code heals it."""
 
 
+class OpenServingScript(OpenClientSteps, OpenOutageScript, ServingScript):
+    """The same for an application that serves clients."""
+
+
 class DrivenOwnFirmware(DrivenSession, OutageSession):
     injector: OpenOutageScript
+    has_late_reports = False
 
     def __init__(self, *arguments: Any, **keys: Any) -> None:
         super().__init__(*arguments, **keys)
@@ -56,10 +92,13 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
         self.testbed.observer.line_listeners.append(self._consoles.on_line)
 
     def create_injector(self, workload: Any, start_ns: int) -> OpenOutageScript:
-        injector = OpenOutageScript(self.testbed, self.plan, self.record.append_fault, start_ns, (), 0.0)
+        injector = self._create_script(workload, self.testbed, self.plan, self.record.append_fault, start_ns, (), 0.0)
         injector.open()
         injector.consoles = self._consoles
         return injector
+
+    def _create_script(self, workload: Any, *arguments: Any) -> OpenOutageScript:
+        return OpenOutageScript(*arguments)
 
     @property
     def inputs_until_s(self) -> float:
@@ -73,6 +112,29 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
         if self._inputs is not None:
             self._inputs.cancel()
 
+    # Inputs.
+
+    def read_input(self, call: str, keys: Mapping[str, Any]) -> Callable[[], None]:
+        table = TomlTable({"at_s": self.injector.find_next_step_s(), **keys}, "lab", call)
+        if "text" in table:
+            table.get_text("text", min_length=0, max_length=MAX_REQUEST_LENGTH)  # an input would also take a list
+        entry = read_input(table)
+        plan = replace(self.plan, faults=(), under_test=replace(self.testbed.under_test, inputs=(entry,)))
+        require_possible_inputs(plan, self.rig)
+        return partial(self._give_input, entry)
+
+    def _give_input(self, entry: BoardInput) -> None:
+        if self._inputs is None:
+            self._start_inputs(self.injector)
+        self.injector.give_input(entry)
+
+    def adopt_inputs(self) -> None:
+        assert self.campaign.under_test is not None and self.plan.under_test is not None
+        inputs = tuple(self.injector.entries)
+        self.campaign = replace(self.campaign, under_test=replace(self.campaign.under_test, inputs=inputs))
+        self.plan = replace(self.plan, under_test=replace(self.plan.under_test, inputs=inputs))
+        self.manifest["under_test"]["inputs"] = list(map(asdict, inputs))
+
     # What the boards show.
 
     def find_leader(self) -> str | None:
@@ -81,12 +143,23 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
         return next(filter(self.is_on, reversed(self._agreement.list_leaders())), None)
 
     def observe(self, board: str) -> dict[str, Any] | None:
-        self._require_state_sign()
-        assert self._agreement is not None
-        return self._agreement.list_shown_values(board) or None
+        under_test = self.testbed.under_test
+        if not (under_test.state or under_test.observe):
+            raise UsageError(
+                "the campaign does not say what a board shows; add `observe` or `state` to [under_test], or read the"
+                " board's console with expect"
+            )
+        if not under_test.observe:
+            return self._list_state_values(board) or None
+        observation: dict[str, Any] | None = self.testbed.observer.observations.find_observation(board)
+        return deepcopy(observation)
+
+    def _list_state_values(self, board: str) -> dict[str, str]:
+        return {} if self._agreement is None else self._agreement.list_shown_values(board)
 
     def describe_state(self, board: str) -> str:
-        shown_text = f"shows {self.observe(board)}; " if self.testbed.under_test.state else ""
+        under_test = self.testbed.under_test
+        shown_text = f"shows {self.observe(board)}; " if under_test.state or under_test.observe else ""
         text = f"{shown_text}last lines {self._consoles.list_last_lines(board)}"
         return StandIns.read(self.record.path).mask(text, "text")
 
@@ -99,7 +172,7 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
     def have_agreed(self, boards: Collection[str]) -> bool:
         self._require_state_sign()
         assert self._agreement is not None
-        return any(map(self.observe, boards)) and self._agreement.do_states_agree(boards)
+        return any(map(self._list_state_values, boards)) and self._agreement.do_states_agree(boards)
 
     def _require_state_sign(self) -> None:
         if self.testbed.under_test.state is None:
@@ -107,3 +180,22 @@ class DrivenOwnFirmware(DrivenSession, OutageSession):
                 "the campaign does not say how a board shows its state; add `state` to [under_test], or read the"
                 " board's console with expect"
             )
+
+
+class DrivenApplication(DrivenOwnFirmware, DrivenClients, ServingSession):
+    """A driven run of unchanged firmware that serves clients."""
+
+    injector: OpenServingScript
+
+    def _create_script(self, workload: Any, *arguments: Any) -> OpenServingScript:
+        return OpenServingScript(workload, *arguments)
+
+    def read_request(self, board: str, operation: str, keys: Mapping[str, Any]) -> PlannedOperation:
+        model, requests = self.campaign.workload.model, self.testbed.under_test.requests
+        name = name_operation(operation, model) if isinstance(operation, str) else operation
+        entry = super().read_request(board, name, keys)
+        require_serving_boards(TomlTable({}, "lab", "request"), requests, entry.operation, entry.boards, model)
+        return entry
+
+    def wait_before_closing_request(self) -> None:
+        self.injector.wait_until_up()

@@ -10,8 +10,8 @@ from typing import Any, Self
 
 from ..errors import UsageError
 from ..history.types import Outcome
+from .clients import DrivenClients
 from .driver import Driver, format_keys
-from .replicas import DrivenReplicas
 
 __tracebackhide__ = True  # pytest then shows the line of the test that has failed, and not this file
 
@@ -34,7 +34,7 @@ class Call:
     """A request that has been sent. It goes on whenever the lab waits, be it for this answer or for something else."""
 
     def __init__(self, driver: Driver, board: str, operation: str, keys: Mapping[str, Any]) -> None:
-        session = _require_replicas(driver, board)
+        session = _require_clients(driver, board)
         try:
             entry = session.read_request(board, operation, keys)
         except UsageError as error:
@@ -78,7 +78,7 @@ class Load:
     """The campaign's random load, which is on. It ends with `stop`, with its `with` block, or with the run."""
 
     def __init__(self, driver: Driver) -> None:
-        session = _require_replicas(driver, driver.session.testbed.names[0])
+        session = _require_clients(driver, driver.session.testbed.names[0])
         session.require_load()
         self._driver, self._script = driver, session.injector
         self._index = len(self._script.loads)
@@ -98,8 +98,11 @@ class Load:
         self._driver.leave_block(error, self.stop)
 
 
-def _require_replicas(driver: Driver, board: str) -> DrivenReplicas:
+def _require_clients(driver: Driver, board: str) -> DrivenClients:
     driver.require_own_thread()
-    if not isinstance(driver.session, DrivenReplicas):
-        raise UsageError(f'unchanged firmware takes no requests; read its console with lab["{board}"].expect')
+    if not isinstance(driver.session, DrivenClients):
+        raise UsageError(
+            "the campaign does not say how to ask these boards; add [under_test.requests] to it, or use lab.publish,"
+            f' lab["{board}"].type and lab["{board}"].expect'
+        )
     return driver.session

@@ -51,11 +51,14 @@ class OpenScript(ScriptInjector):
 
     def find_next_step_s(self) -> float:
         """The first time that is still to come, and that no other step has."""
-        now_s = math.ceil((self.campaign_clock.elapsed_s() + LEAD_S) / STEP_S) * STEP_S
-        at_s = round(max(now_s, self._last_step_s + STEP_S), 2)
+        earliest_s = max(self.campaign_clock.elapsed_s() + LEAD_S, self._last_step_s + STEP_S - LEAD_S)
+        at_s = round(math.ceil(earliest_s / STEP_S) * STEP_S, 2)
         while at_s <= self._last_step_s or any(fault.end_s == at_s for fault in self._timed_faults):
             at_s = round(at_s + STEP_S, 2)
         return at_s
+
+    def find_next_fault_s(self) -> float:
+        return self.find_next_step_s()
 
     def sleep(self, seconds: float) -> None:
         """The boot that ends a fault is waited for, so this may take longer."""

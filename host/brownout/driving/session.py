@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -36,6 +36,7 @@ class DrivenSession(BaseSession):
     announces_end = False
     injector: OpenScript
     record: FolderRecord
+    has_late_reports = True  # in real time, a board's observation may arrive after its answer
     state_fetcher: StateFetcher | None = None  # if `observe` has only a summary, and boards send the rest on request
 
     def __init__(self, *arguments: Any, campaign: Campaign, handover: Handover, trust_switches: bool) -> None:
@@ -91,6 +92,7 @@ class DrivenSession(BaseSession):
         self.campaign = replace(self.campaign, faults=tuple(script.specs.values()), **common)
         self.plan = replace(self.plan, faults=tuple(script.faults), **common)
         self.adopt_requests()
+        self.adopt_inputs()
         self.record.write_plan(self.plan.to_document())
         write_text(
             self.record.path / CAMPAIGN_COPY,
@@ -99,6 +101,9 @@ class DrivenSession(BaseSession):
 
     def adopt_requests(self) -> None:
         """Adds the script's requests to `campaign` and `plan`."""
+
+    def adopt_inputs(self) -> None:
+        """The same for its inputs."""
 
     # Faults. These methods do not wait, so the user's code calls them directly.
 
@@ -109,7 +114,7 @@ class DrivenSession(BaseSession):
         TomlTable(dict(keys), "lab", kind).reject_unknown_keys(*allowed_keys)
         is_open = kinds.KINDS[kind].can_stay_open and "for_s" not in keys and not keys.get(kinds.FOR_GOOD)
         is_open = is_open and "when" not in keys and keys.get("tries", 1) == 1  # with these, the boards decide its end
-        values = {"kind": kind, "at_s": self.injector.find_next_step_s(), **keys}
+        values = {"kind": kind, "at_s": self.injector.find_next_fault_s(), **keys}
         if is_open:
             values["for_s"] = MIN_FAULT_S
         has_wall_clocks = CampaignPart.of(self.campaign.subject).has_wall_clocks
@@ -137,6 +142,10 @@ class DrivenSession(BaseSession):
         if plan.configuration != self.plan.configuration:
             kind = plan.faults[0].kind
             raise UsageError(f"these boards must know of {kind} before they start; put it into a campaign file")
+
+    def read_input(self, call: str, keys: Mapping[str, Any]) -> Callable[[], None]:
+        """Returns the job that gives this input. call: the name of the lab's method. Raises UsageError."""
+        raise UsageError(f"{call} needs a campaign with [under_test]; allowed here: lab.request")
 
     # What the boards show. These do not wait either.
 

@@ -110,6 +110,9 @@ class Workload:
         self.final_read_purpose = ""
         # Whether it is enough for the closing examination that one board serves this kind of operation.
         self.may_leave_to_leader: Callable[[str], bool] = lambda _operation: True
+        # A subject may replace these before `start`: the way to its boards, and what clients do before the load.
+        self.own_connector: Connector | None = None
+        self.prepare_load: Callable[[Callable[[], None]], None] = lambda start_load: start_load()
         self._earlier_keys = EarlierKeyReader(loop)
         self._first_s = 0.0  # where on the campaign's clock the load begins
         self._has_load = True
@@ -143,9 +146,9 @@ class Workload:
 
     def start(self, connect: Connector) -> None:
         """Connects to the broker and starts the load. Raises RigError if the broker is unreachable."""
-        self.loop.connect(connect)
+        self.loop.connect(self.own_connector or connect)
         if self._has_load:
-            self._earlier_keys.read_keys(then=self._start_sources)
+            self._earlier_keys.read_keys(then=lambda: self.prepare_load(self._start_sources))
         self.loop.task.start()
 
     def _start_sources(self) -> None:

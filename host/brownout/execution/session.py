@@ -46,7 +46,7 @@ from ..protocols.registry import (
     single_board_config,
 )
 from ..subject_table import SubjectPart
-from .base_session import BaseSession, WearingBoards
+from .base_session import WearingBoards
 from .clients import Workload
 from .ending.answer_log import AnswerLog
 from .ending.waits import ClosingWaits, find_agreement_limit_s, has_log, read_digest_period_ms
@@ -58,9 +58,9 @@ from .quiet.further_round import run_further_round
 from .quiet.heals import HealWatch
 from .replica_testbed import ReplicaTestbed
 from .resumption import Resumption
+from .ruled_session import RuledSession
 from .run_record import RunRecord, RunRecorder
 from .script.client_script import ClientScriptInjector
-from .start_and_end import StartAndEnd
 from .steps.clients import LedWorkload
 from .steps.injector import StepInjector
 from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_survivors, has_quorum
@@ -90,7 +90,7 @@ class ClientsPart(SubjectPart):
         return protocols_reporting_digests(protocols)
 
 
-class RunSession(BaseSession):
+class RunSession(RuledSession):
     testbed: ReplicaTestbed
     workload: Workload
 
@@ -150,29 +150,16 @@ class RunSession(BaseSession):
         self.testbed.telemetry.subscribe(self._roles.on_events)
         self._roles.on_events(self.testbed.telemetry.events())
 
-    @cached_property
-    def _start_and_end(self) -> StartAndEnd:
-        return StartAndEnd(self.plan, self.testbed, self.testbed.state_observer, self.watch.equipment_log)
-
     def wait_for_campaign_duration(self, start_ns: int) -> None:
         super().wait_for_campaign_duration(start_ns)
         self._start_and_end.end()
-
-    def should_end_early(self) -> bool:
-        elapsed_s, injector = self._campaign_clock.elapsed_s(), self.injector
-        if not self._start_and_end.is_over(lambda: not injector.lasting and injector.join(0)):
-            return False
-        self.manifest["ended_early"] = True
-        self.manifest["not_begun"] = [fault.id for fault in injector.faults if fault.at_s > elapsed_s]
-        injector.abort()
-        return True
 
     @cached_property
     def _may_forget_operations(self) -> bool:
         return is_long_plan(self.plan) and not self.plan.workload.get("model")  # whose final reads need them all
 
     def on_campaign_tick(self) -> None:
-        self._start_and_end.announce_start()
+        super().on_campaign_tick()
         if self._may_forget_operations:
             self._models.consume(self.workload.take_ended_operations())
 

@@ -332,7 +332,7 @@ def load_history(
     if TRIALS_KEY in manifest:
         manifest = {**manifest, RUN_FOLDER_KEY: str(folder)}
     # Without this key, the run is in progress, or its host was killed.
-    if "crashes" not in manifest and find_subject(plan).crashes_show_on_console:
+    if "crashes" not in manifest and find_subject(plan).is_seen_from_outside:
         manifest = {**manifest, "crashes": [_crash_to_json(event) for event in events if event.kind == "crash"]}
     history = History(operations, events, faults, gaps, manifest, plan)
     return split_off_examination(end_at_last_event(history) if is_in_progress and kinds is None else history)

@@ -153,6 +153,7 @@ class Manifest:
     runs_as_written: bool = False  # it lists its operations, and needs none after the last heal; earlier releases did
     has_short_vote: bool = False  # `vote` may skip round 0's prevotes, and the log for a read; in earlier releases not
     operation_groups: Sequence[OperationGroup] = ()  # of a user's operations, if any of them says what it needs
+    serving_boards: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by operation, unless all serve it
     watched_operations: Sequence[str] = ()  # a user's operations that have to be served again after the last heal
     weather: Entries = field(default_factory=dict)  # the simulator's random loss and delay
     sim: Entries = field(default_factory=dict)  # the times with which the simulator ran

@@ -29,13 +29,14 @@ class ObservationLog:
 
     def append(self, at_ns: int, board: str, observation: Mapping[str, Any]) -> None:
         new = {name: ... if self._byte_counts[name] > MAX_BYTES_BY_NAME else one for name, one in observation.items()}
+        is_first = board not in self._last
         old, self._last[board] = self._last.get(board, {}), new
         texts: dict[str, str | None] = {name: None for name in old if name not in new}
         for name, value in new.items():
             if name not in old or old[name] != value:
                 text = texts[name] = LEFT_OUT if value is ... else repr(value)
                 self._byte_counts[name] += len(text) + ENTRY_BYTES
-        if texts:
+        if texts or is_first:
             self.changes.append((at_ns, board, texts))
 
 

@@ -18,6 +18,7 @@ WITH_MASKS, LAST_MASK_BIT, ALL_NAMES = 2, 29, 0x3FFFFFFF
 SETTLED_NS = 1_500_000_000  # if no board has reported a change for so long, their last reports held at one instant
 # Unless clients' requests bound a board's clock, the quickest event of a boot is assumed to take no longer than this.
 MAX_TRANSIT_NS, MAX_BENCH_TRANSIT_NS = 50_000_000, 150_000_000
+PLAIN_TEXT_KEY = "plain"  # has the text of a report that the host has made, so that secrets in it can be masked
 LOST_TAIL_NS = 250_000_000  # a change this close to a board's stop may never have been sent
 
 
@@ -41,7 +42,7 @@ class ReportedObservation(Mapping[str, Any]):
 
     def __init__(self, event: BoardEvent) -> None:
         self.event = event
-        text = bytes.fromhex(event.fields["text"]).decode(errors="replace")
+        text = event.fields.get(PLAIN_TEXT_KEY) or bytes.fromhex(event.fields["text"]).decode(errors="replace")
         self.complaint = text[1:] if text.startswith("!") else ""
         try:
             values = ast.literal_eval(text)

@@ -235,7 +235,7 @@ def check(run): return Check("mine", "valid", "", metrics={"repeated": sums[0]})
 
 @pytest.mark.parametrize(("statement", "verdict"), [("assert LIMITS", "valid"), ("LIMITS.append(1)", "unknown")])
 def test_too_many_calls_matter_only_if_they_change_a_variable(statement, verdict, tmp_path, monkeypatch):
-    monkeypatch.setattr("brownout.labs.simulated.observer.RuleCallLog", lambda: RuleCallLog(max_characters=1))
+    monkeypatch.setattr("brownout.labs.simulated.rule_judge.RuleCallLog", lambda: RuleCallLog(max_characters=1))
     rules = f"LIMITS = [2]\ndef always(boards): {statement}\ndef check(run): assert LIMITS and run.boards\n"
     run = Run(simulate_with(tmp_path, rules))
     assert custom.check(run, "rules.py", rules).verdict == verdict

@@ -6,7 +6,7 @@ The checks themselves are in checkers/ and in the protocols' folders. Must not k
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
@@ -17,7 +17,7 @@ from ...history.types import CONVERGING_KEY, DELETIONS_KEY, EXAMINATION_KEY
 from ...protocols.check_file import CHECK, EVENTUALLY, read_check_file
 from ...protocols.check_module import locate_check_file
 from ...protocols.operations import LOG_OPERATIONS
-from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS
+from ...protocols.registry import DEFAULT_PROTOCOLS, PROTOCOLS, observable_protocols
 from ...subject_table import SubjectPart, find_subject
 from ...util import resources
 
@@ -159,6 +159,10 @@ class ChecksPart(SubjectPart):
         """Its rows, in the verdict's order. Those for the workload and the user's own check follow."""
         return [*LEADING_ROWS, *_list_protocol_rows(), *_CLIENT_ROWS, *TRAILING_ROWS]
 
+    def explain_missing_observations(self, protocols: Sequence[str]) -> str:
+        """Why boards with these protocols give the user's rules no observations; empty if they do."""
+        return "" if observable_protocols(protocols) else "no protocol has the method observe(self)"
+
 
 def select_rows(
     plan: Mapping[str, Any], manifest: Mapping[str, Any], operation_names: Iterable[str] = ()
@@ -168,7 +172,7 @@ def select_rows(
     facts = RunFacts(plan, manifest, _find_subjects(protocols, operation_names))
     subject = find_subject(plan)
     rows = [*ChecksPart.of(subject).list_checks(StoredPlan.from_json(plan)), *_CAMPAIGN_ROWS]
-    if "crashes" not in manifest and not subject.crashes_show_on_console:
+    if "crashes" not in manifest and not subject.is_seen_from_outside:
         rows.remove(_CRASHES)  # they were not watched for, so nobody can claim that there were none
     if (file := plan.get("checker")) is not None:
         locate_check_file(file, plan.get("checker_path", ""))

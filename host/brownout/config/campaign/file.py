@@ -335,7 +335,7 @@ CAMPAIGN_KEYS = TableKeys(CAMPAIGN_FILE, "[campaign]", "The run's length and its
 NEMESIS_KEYS = TableKeys(CAMPAIGN_FILE, "[nemesis]",
     "Adds random faults, whose kinds, times and targets the seed decides.", keys_of(NemesisSpec))  # fmt: skip
 CHECK_KEYS = TableKeys(CAMPAIGN_FILE, "[checks]",
-    "The limits by which a run is judged. A test of your own firmware (`[under_test]`) takes only `file`,"
+    "The limits by which a run is judged. With `[under_test]` and no `requests`, it takes only `file`,"
     " `converge_within_s` and `unjudged_faults_percent`.", {
     **keys_of(CheckLimits),
     "file": Key(PATH.read_by(TomlTable.get_text, max_length=200), "a Python file with a check of your own", None),

@@ -26,7 +26,7 @@ from .board_settings import TIMING_KEYS
 from .fault_spec import FAULT_KEYS, keys_of_kind
 from .file import Campaign, list_campaign_tables
 from .plan_part import PlanPart
-from .planner import lacks_observations
+from .planner import explain_missing_observations
 from .portability import list_portability_problems
 
 _IMPORT_PATTERN = re.compile(r"^\s*(?:from \S+ )?import (?:\([^)]*\)|.*)", re.MULTILINE)
@@ -64,8 +64,8 @@ def list_ineffective_settings(
         if name in times and times[name] != list_pace_times(times.get("pace_of", "")).get(name):
             warnings.append(f"sim.{name} has no effect, since it holds only for protocols and programs")
     warnings += _describe_own_protocols(campaign.protocols)
-    if lacks_observations(campaign):
-        warnings.append(f"{campaign.checker} gets no observations, since no protocol has the method observe(self)")
+    if reason := explain_missing_observations(campaign):
+        warnings.append(f"{campaign.checker} gets no observations, since {reason}")
     if (file := campaign.checker) is not None:
         warnings += [
             f"{file}: `{name}` counts as a helper of check(run), not as a rule; a rule begins `def {name}(boards`"

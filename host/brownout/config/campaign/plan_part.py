@@ -39,13 +39,13 @@ class PlanPart(SubjectPart):
         """Why no fault can select the proposer or leader, and what is allowed instead; None if faults can."""
         if filter_protocols(lambda protocol: protocol.proposal_events, campaign.protocols):
             return None
-        if not campaign.protocols:
-            return "faults cannot select the leader of your own firmware", "boards by name, or other selectors"
         problem = f"the proposer is unknown: no VOTES row of {', '.join(campaign.protocols)} is a proposal"
         return problem, "other selectors, such a row, or `leads` in ABOUT"
 
-    def load_code(self) -> None:
-        """Prepares this process to run the boards. It may be a worker that has not read the campaign."""
+    def load_code(self, model: str | None) -> None:
+        """Prepares this process to run the boards, under a workload of that model. It may be a worker that has not
+        read the campaign.
+        """
 
     def board_options(self, fault_kinds: Collection[str]) -> dict[str, dict[str, int]]:
         """Protocol -> the options that it adds to the boards' configuration, in a run with these kinds of fault."""

@@ -41,6 +41,7 @@ from ..faults.planned import PlannedFault, _to_sorted_json
 from ..rig.file import PlannedBoard, Rig, choose_boards
 from ..rig.ledger import SET_ASIDE_BOARD_ADVICE, read_set_aside_boards
 from ..rig.sites import Sites, validate_site_boards
+from .check_table import ChecksPart
 from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fit_campaign_to_rig
@@ -213,8 +214,9 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
     load_code_of(campaign)
     noise = dict(campaign.chance) if rig.place.imports_firmware else {}
     seed = noise.pop("seed", seed)
-    if lacks_observations(campaign) and CHECK not in list_check_parts(campaign.checker, campaign.sources):
-        raise UsageError(f"{campaign.checker}: it asks for observations, but no protocol has the method observe(self)")
+    reason = explain_missing_observations(campaign)
+    if reason and CHECK not in list_check_parts(campaign.checker, campaign.sources):
+        raise UsageError(f"{campaign.checker}: it asks for observations, but {reason}")
     if campaign.sites is not None and not rig.place.creates_boards:
         raise UsageError(
             f"{rig.source}: campaign {campaign.name!r} has [sites], whose brokers are started for each run, "
@@ -300,15 +302,17 @@ def progress_needs(campaign: Campaign) -> str:
     return campaign.checks.progress_needs or promised_progress(campaign.protocols)
 
 
-def lacks_observations(campaign: Campaign) -> bool:
-    """Whether the user's check asks for observations that the boards cannot give."""
-    can_observe = campaign.program is not None or observable_protocols(campaign.protocols)
-    return wants_observations(campaign.checker, campaign.sources) and not can_observe
+def explain_missing_observations(campaign: Campaign) -> str:
+    """Why the boards cannot give the observations for which the user's check asks; empty if all is well."""
+    if not wants_observations(campaign.checker, campaign.sources):
+        return ""
+    return ChecksPart.of(campaign.subject).explain_missing_observations(campaign.protocols)
 
 
 def load_code_of(source: Campaign | Plan) -> None:
     """Loads what the user has brought for the boards. This process may be a worker that has not read the campaign."""
-    PlanPart.of(source.subject).load_code()
+    model = source.workload.model if isinstance(source, Campaign) else source.workload.get("model")
+    PlanPart.of(source.subject).load_code(model)
     locate_check_file(source.checker, source.checker_path)
     load_custom_code(source.checker, source.sources)
 

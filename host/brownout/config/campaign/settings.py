@@ -51,7 +51,7 @@ def parse_settings(arguments: Iterable[str], *, expand_ranges: bool = True) -> d
     """Parses arguments such as `campaign.voters=4,8` or `campaign.voters=3..5` into key -> values."""
     settings: dict[str, list[Any]] = {}
     for argument in arguments:
-        key, _, text = (part.strip() for part in argument.partition("="))
+        key, text = _split_at_equals_sign(argument)
         if not key or not all(_split_at_commas(text)):
             raise UsageError(f"--set: {short_repr(argument)}; allowed: KEY=VALUE, such as timing.gossip_fanout=3")
         if key in settings:
@@ -62,6 +62,24 @@ def parse_settings(arguments: Iterable[str], *, expand_ranges: bool = True) -> d
             for value in (_parse_values(part) if expand_ranges else [_parse_value(part)])
         ]
     return settings
+
+
+def _split_at_equals_sign(argument: str) -> tuple[str, str]:
+    """Splits at the first one outside quotes."""
+    tokens = _TOKEN_PATTERN.findall(argument)
+    index = tokens.index("=") if "=" in tokens else len(tokens)
+    return "".join(tokens[:index]).strip(), "".join(tokens[index + 1 :]).strip()
+
+
+def split_key(key: str) -> list[str]:
+    """The names in a key such as `fault[0].for_s`. A quoted part is one name, as in TOML."""
+    names = [""]
+    for token in _TOKEN_PATTERN.findall(key):
+        if token in (".", "["):
+            names.append("")
+        elif token != "]":
+            names[-1] += str(_parse_value(token)) if len(token) > 1 else token.strip()
+    return names
 
 
 def _parse_values(text: str) -> list[Any]:
@@ -127,7 +145,7 @@ def apply_settings(document: TomlTable, settings: Mapping[str, Any]) -> Campaign
     values = deepcopy(dict(document.values))
     owners: dict[tuple[int, str], str] = {}  # (a table's id, a name in it) -> the key that has set it
     for key, value in settings.items():
-        *path, name = re.sub(r"\[(\w+)\]", r".\1", key).split(".")
+        *path, name = split_key(key)
         for table in _find_tables(values, path, key):
             if (owner := owners.setdefault((id(table), name), key)) != key:
                 raise UsageError(f"--set: {owner} and {key} change the same key")

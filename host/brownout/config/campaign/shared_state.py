@@ -44,7 +44,7 @@ def pick_for_board(values: Mapping[str, ValueT], board: str) -> ValueT | None:
     return values.get(board, values.get(OTHERS))
 
 
-def _read_expression(table: TomlTable, name: str) -> str:
+def read_expression(table: TomlTable, name: str) -> str:
     text: str = table.get_text(name, max_length=MAX_PATTERN_LENGTH)
     try:
         ast.parse(text, mode="eval")
@@ -53,7 +53,7 @@ def _read_expression(table: TomlTable, name: str) -> str:
     return text
 
 
-def _read_board_topic(table: TomlTable, name: str) -> str:
+def read_board_topic(table: TomlTable, name: str) -> str:
     text: str = table.get_text(name, max_length=MAX_PATTERN_LENGTH)
     if "{board}" not in text:
         raise table.make_error(name, f"{short_repr(text)} is the same for all boards", "a topic with {board}")
@@ -83,11 +83,11 @@ class StateSign:
     line: str = declare(PATTERN,
         "matches a console line. For `state`, the group `value` captures the state; if there are several values, the"
         " group `key` names each, and one line may have more, as `key2` and `value2`", "")
-    topic: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(_read_board_topic),
+    topic: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(read_board_topic),
         "an MQTT topic with `{board}`. For `state`, its messages are the state; with `+` or `#`, each topic that"
         " matches is a value of its own", "")
     payload: str = declare(PATTERN, "with `topic`: is matched against each message, as `line` is against a line", "")
-    expression: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(_read_expression),
+    expression: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(read_expression),
         "for virtual MicroPython boards: a Python expression over the global names of `main.py` and the modules that it"
         " has loaded, evaluated every 50 ms. For `state`, a dictionary gives several values. For `leads`, the board"
         " leads while it is true. `'{board}'` is the board's name", "")
@@ -186,10 +186,10 @@ def read_state_sign(parent: TomlTable, name: str) -> StateSign:
 
 
 def read_inputs(parent: TomlTable, name: str) -> tuple[BoardInput, ...]:
-    return tuple(map(_read_input, parent.get_table_array(name)))
+    return tuple(map(read_input, parent.get_table_array(name)))
 
 
-def _read_input(table: TomlTable) -> BoardInput:
+def read_input(table: TomlTable) -> BoardInput:
     entry = BoardInput(**INPUT_KEYS.read(table))
     has_time = entry.at_s is not None or bool(entry.every_s)
     if has_time == entry.each_fault:

@@ -25,7 +25,7 @@ def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool =
     is_compact: the steps come first, one on each line, and keys that have their defaults are left out.
     """
     subject_table, has_clients = CampaignPart.of(campaign.subject).format_table(), campaign.subject.has_clients
-    omitted = ["boards" if has_clients else "voters", *(["protocols"] if subject_table else [])]
+    omitted = ["boards" if campaign.under_test is None else "voters", *(["protocols"] if subject_table else [])]
     campaign_values = CAMPAIGN_KEYS.without(*omitted).values_of(campaign, "voters")
     if "protocols" in campaign_values:
         campaign_values["protocols"] = [_protocol_name_or_file(campaign, name) for name in campaign.protocols]
@@ -107,6 +107,9 @@ def _list_defaults(campaign: Campaign) -> dict[str, Any]:
         del defaults["around_faults_per_s"]
     defaults["quiet_heals"] = None if campaign.workload.has_random_load else 0.0
     defaults["further_round"] = False  # a random load names its `quiet_heals`
+    if campaign.under_test is not None:  # an application has defaults of its own for these
+        for name in ("operations_per_s", "spare_clients", "around_faults_per_s", "onset_per_s"):
+            defaults.pop(name, None)
     if "work" in campaign.protocols:
         del defaults["operation_timeout_s"], defaults["progress_within_s"]
     return defaults

@@ -12,6 +12,7 @@ Must not observe boards; subjects/own_firmware/lab/ does that.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -54,6 +55,8 @@ from ..rig.health_checks import (
 )
 from ..rig.health_checks import PORT as PORT
 from ..rig.health_checks import TOPIC as TOPIC
+from .observed_values import ObservedValue, read_observed_values
+from .request_forms import RequestForm, read_request_forms
 from .shared_state import (
     KEYS_BY_SIGN,
     OTHERS,
@@ -72,6 +75,7 @@ DEFAULT_SAVING_PATTERN = r"^saving (?P<key>\S+) (?P<value>.*)"
 MAX_WEB_ANSWER_LENGTH = 4096
 MAX_AWAITED_KEEP_ALIVE_S = 300  # without `notice_within_s`, a longer one gives no more time than this one
 UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
+OWN_FILE_VALUES = ("board", "number", "host", "port")  # the lab fills these into `files`
 MAX_SEARCH_S = 86_400
 MAX_FILE_LENGTH = 4096  # characters per file in [under_test.files]
 
@@ -109,6 +113,8 @@ class UnderTest:
     only: with `by_kind`, the kind or kinds to try. Without, this run is the trial of that kind.
     programs, board_files: by board or OTHERS, where `program` and `files` differ between boards.
     state, leads, follows, inputs: see shared_state.py. needs: board or OTHERS -> those without which it cannot work.
+    observe: see observed_values.py. has_rules: the user's check file asks for observations; this is no key of a file.
+    requests: see request_forms.py. values: names that `files` may use.
     """
 
     works: HealthCheckSpec
@@ -155,6 +161,10 @@ class UnderTest:
     suggested_topics: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()
     optional_subscriptions: tuple[str, ...] = ()
+    observe: Mapping[str, ObservedValue] = field(default_factory=dict)
+    has_rules: bool = False
+    requests: Mapping[str, RequestForm] = field(default_factory=dict)
+    values: Mapping[str, Any] = field(default_factory=dict)
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -166,6 +176,8 @@ class UnderTest:
         list_keys = ("own_networks", "suggested_topics", "secrets", "optional_subscriptions")
         records |= {key: tuple(document.get(key, ())) for key in list_keys}
         records |= {"only": tuple(document["only"])} if isinstance(document.get("only"), list) else {}
+        records["observe"] = {name: ObservedValue.from_json(one) for name, one in document.get("observe", {}).items()}
+        records["requests"] = {name: RequestForm.from_json(one) for name, one in document.get("requests", {}).items()}
         records["ask"] = None if ask is None else PeriodicRequest(**ask)
         return cls(**{**document, **health_checks, **records, "boards": boards})
 
@@ -183,6 +195,14 @@ class UnderTest:
     def state_signs(self) -> dict[str, StateSign]:
         """Those of `state`, `leads` and `follows` that are set."""
         return {key: sign for key in KEYS_BY_SIGN if (sign := getattr(self, key))}
+
+    @property
+    def is_observed(self) -> bool:
+        """Whether the boards' observations are recorded. `state` alone counts as one only for the sake of rules."""
+        return bool(self.observe or (self.has_rules and self.state))
+
+    def list_observed_values(self, board: str) -> dict[str, ObservedValue]:
+        return {name: value for name, value in self.observe.items() if not value.boards or board in value.boards}
 
     @property
     def all_programs(self) -> list[str]:
@@ -276,6 +296,8 @@ class UnderTest:
         named += [("needs", name) for names in self.needs.values() for name in names]
         named += [(f"{key}.boards", name) for key, sign in self.state_signs.items() for name in sign.boards]
         named += [("inputs.boards", name) for entry in self.inputs for name in entry.boards]
+        named += [(f"observe.{key}.boards", name) for key, value in self.observe.items() for name in value.boards]
+        named += [(f"requests.{key}.boards", name) for key, form in self.requests.items() for name in form.boards]
         return named
 
     def _require_known_boards(self, board_names: Sequence[str], source: str) -> None:
@@ -331,6 +353,22 @@ def _read_file_texts(table: TomlTable, names: Iterable[str]) -> dict[str, str]:
     return {name: table.get_text(name, min_length=0, max_length=MAX_FILE_LENGTH) for name in names}
 
 
+def _read_file_values(parent: TomlTable, name: str) -> dict[str, Any]:
+    """A name that no file uses is refused, since a study would vary it in vain."""
+    table, files = parent.get_table(name), parent.get_table("files", {})
+    texts = [
+        text for entry in files.values.values() for text in (entry.values() if isinstance(entry, dict) else [entry])
+    ]
+    for key, value in table.values.items():
+        if not re.fullmatch(r"\w+", key) or key in OWN_FILE_VALUES:
+            raise table.make_error(key, "this name", f"a word other than {', '.join(OWN_FILE_VALUES)}")
+        if not isinstance(value, int | float | str):
+            raise table.make_error(key, short_repr(value), "a number, a text, true or false")
+        if not any("{" + key + "}" in str(text) for text in texts):
+            raise table.make_error(key, f"no entry of `files` has {{{key}}}", "a name that `files` uses")
+    return dict(table.values)
+
+
 PROGRAM_ALLOWED = "a folder of MicroPython files, or an image"
 STATE_SIGN = TABLE.read_by(read_state_sign)
 VALUE_PATTERN = PATTERN.read_by(read_regex, groups=("key", "value"))
@@ -371,6 +409,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "files": Key(TABLE, "extra files for each virtual MicroPython board, as pairs of file name and contents. In the"
                  " contents, `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address."
                  " Contents that differ are a table by board, like `program`", None),
+    "values": Key(TABLE.read_by(_read_file_values), "further names for `files`, such as `{period_s}`, which `--set`"
+                  " can vary", None),
     "secrets": Key(TEXTS, "further [secrets](../concepts/security.md#keys-and-passwords): each is the name of a setting"
                    " in `program` or `files`, or of an environment variable, or else the secret itself", None),
     "certificate": Key(PEM_FILE,
@@ -434,6 +474,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                  " `converge_within_s`", None),
     "follows": Key(STATE_SIGN, "how a board shows that it does not lead. Without it, a leader has stepped down once it"
                    " no longer repeats `leads`", None),
+    "observe": Key(TABLE.read_by(read_observed_values), "the values for your rules, by name", None),
+    "requests": Key(TABLE.read_by(read_request_forms), "the operations that clients ask for, by name", None),
     "inputs": Key(ValueType("list of tables", read_inputs),
         "what changes the boards' state during the run; see `[[under_test.inputs]]`", None),
     "needs": Key(TABLE.read_by(read_needs), "the boards on which a board depends, as in `{ others = [\"b1\"] }`. It "

@@ -108,6 +108,8 @@ class PlannedOperation:
     only: bool = declare(BOOLEAN,
         "the request goes only to `boards`. It is still [retried](workloads.md#clients) there, even at a single one",
         False, needs=Need("`boards`", lambda use: "boards" in use.table))
+    before_faults: bool = declare(BOOLEAN,
+        "the request leaves before the faults of the same instant, which so meet it in flight", False)
     # fmt: on
 
 
@@ -218,8 +220,9 @@ class WorkloadPlan:
             if not document[name]:
                 del document[name]
         for entry in document["operations"]:
-            if not entry["only"]:
-                del entry["only"]
+            for name in ("only", "before_faults"):
+                if not entry[name]:
+                    del entry[name]
         return document
 
     @classmethod

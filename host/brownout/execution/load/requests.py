@@ -202,6 +202,7 @@ class RequestLoop:
         planned_s: when it was due. If that is past, the delay counts as part of its latency.
         not_before_s: when it is due, if it is started `lead_s` ahead.
         """
+        request_fields, boards = self.wire.address(request_fields, boards)
         slot.is_busy = True
         slot.request_count += 1
         self.pool.start_counts[request_fields[0]] += 1

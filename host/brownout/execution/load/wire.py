@@ -44,6 +44,10 @@ class WireFormat:
         self._sequence_numbers = itertools.count(1)
         self._operation_number = cache(lambda name: operation_id(name, protocols))
 
+    def address(self, request_fields: RequestFields, boards: list[str]) -> tuple[RequestFields, list[str]]:
+        """The request as the boards can take it, and the boards to ask in place of these."""
+        return request_fields, boards
+
     def encode_request(self, client: int, request: int, request_fields: RequestFields) -> bytes:
         name, key, value, expected = request_fields
         fields = (request, self._operation_number(name), key, value, expected)

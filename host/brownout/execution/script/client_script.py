@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from ...config.campaign.slow_boots import restarts_boards
-from ...config.campaign.waits import ANSWERED, PROVEN, Wait, list_barrier_rules
+from ...config.campaign.waits import PROVEN, Wait, list_barrier_rules
 from ...config.faults.kinds import KEEPS_CONNECTIONS_KINDS, LINK_KINDS
 from ...config.faults.planned import PlannedFault
 from ...contracts import LinkCount
@@ -14,16 +14,14 @@ from ...history.types import FaultRecord, FaultStage
 from ...on_gateway.links.rule import LinkRule
 from ..clients import Workload
 from ..faults.testbed import FaultTestbed
-from .injector import ScriptInjector
+from .client_steps import ClientSteps
 from .moments import Moment, has_trigger, list_moments
-from .requests import ScriptedRequests
 
 POLL_GROWTH = 4
 STRIKE_TIMEOUT_S = 2.0
-CLIENT_MARGIN_S = 1.0  # a busy client gets this much more than the timeout of its request
 
 
-class ClientScriptInjector(ScriptInjector):
+class ClientScriptInjector(ClientSteps):
     """The injector of a script whose requests come from a workload's clients."""
 
     def __init__(
@@ -38,13 +36,11 @@ class ClientScriptInjector(ScriptInjector):
     ) -> None:
         moments = list_moments(faults, workload.plan.operations, waits, duration_s, workload.plan.loads)
         super().__init__(testbed, faults, record, start_ns, moments)
-        self._workload = workload
-        self._requests = ScriptedRequests(workload, self._notify)
+        self._attach_clients(workload)
         self._barrier = list_barrier_rules(waits, testbed.names)
         self._counters = {wait: _make_counter(wait, number, testbed.names) for number, wait in enumerate(waits, 1)}
         self._spent_counter_ids: list[str] = []
         self._awaits_proofs = any(wait.until == PROVEN for wait in waits)
-        self._late_requests: set[int] = set()
         workload.loop.defers_retries = bool(self._barrier)
 
     def wait_for_start_time(self, fault: PlannedFault) -> None:
@@ -67,25 +63,11 @@ class ClientScriptInjector(ScriptInjector):
     def _carry_out(self, moment: Moment) -> None:
         super()._carry_out(moment)
         self._spent_counter_ids += self._list_counter_ids(moment.waits)
-        if any(wait.until == ANSWERED for wait in moment.waits):
-            self._requests.forget_awaited()
         if moment is self._moments[-1] and self._spent_counter_ids:
             self._lift_rules([])
 
-    def _give_requests(self, moment: Moment) -> None:
-        for index in moment.requests:
-            self._requests.send(index)
-        for index, board in moment.repeats:
-            self._requests.repeat(index, board)
-        if moment.load_change:
-            self._workload.switch_load(moment.load_change)
-        if moment.starts or moment.requests:
-            self.note_outlasted_faults(f"the step at {moment.at_s:g} s")
-
     def _switch_faults(self, moment: Moment) -> None:
         """Starts and ends the faults of this moment, and begins to count the messages that its waits need."""
-        if moment.starts or moment.ends:
-            self._wait_for_busy_clients()
         if not moment.only_waits:
             self._wait_for_strikes(moment)
             self._wait_for_ends(self._list_overdue_strikes(moment.at_s))
@@ -135,17 +117,6 @@ class ClientScriptInjector(ScriptInjector):
         self.testbed.link.clear([*rule_ids, *self._spent_counter_ids])
         self._spent_counter_ids.clear()
 
-    def _wait_for_busy_clients(self) -> None:
-        """A request belongs before the next change of faults, even if its client was busy when it came due."""
-
-        def list_unsent() -> list[int]:
-            return [index for index in self._requests.unsent if index not in self._late_requests]
-
-        if not self._wait_until(lambda: not list_unsent(), self._workload.plan.operation_timeout_s + CLIENT_MARGIN_S):
-            for index in list_unsent():
-                self._late_requests.add(index)
-                self._note_late(self._requests.describe(index), "its client was still busy with earlier requests")
-
     def _wait_for_ends(self, faults: Sequence[PlannedFault]) -> None:
         """Also waits until the boards that the faults have restarted can be reached again."""
         super()._wait_for_ends(faults)
@@ -170,8 +141,6 @@ class ClientScriptInjector(ScriptInjector):
         for wait in waits:
             own_counts = [count for count in counts if count.rule == self._counters[wait].id]
             if wait.message and _has_enough_messages(wait, own_counts):
-                met_waits.append(wait)
-            if wait.until == ANSWERED and self._requests.are_answered():
                 met_waits.append(wait)
         return met_waits
 

@@ -87,7 +87,10 @@ class ScriptInjector(FaultInjector):
         raise NotImplementedError
 
     def _give_requests(self, moment: Moment) -> None:
-        raise NotImplementedError
+        """For boards that serve clients."""
+
+    def _give_inputs(self, moment: Moment) -> None:
+        """For boards that take inputs."""
 
     def _select_met_waits(self, waits: Sequence[Wait]) -> list[Wait]:
         """Those whose condition holds now. A subject adds the conditions that only it has."""
@@ -164,12 +167,15 @@ class ScriptInjector(FaultInjector):
         self._switch_faults(moment)
         if self.no_new_faults.is_set():
             return
+        self._give_inputs(moment)
         self._give_requests(moment)
         if any(wait.until == UP for wait in moment.waits):
             # A boot is part of the fault that caused it, and takes nothing from the time of a wait.
             self._wait_for_restarted_boards()
         self._carry_out_waits(moment.waits)
-        self.script_record["steps"] += len(moment.starts) + len(moment.requests) + len(moment.waits)
+        self.script_record["steps"] += (
+            len(moment.starts) + len(moment.requests) + len(moment.inputs) + len(moment.waits)
+        )
 
     def _start_faults(self, faults: Sequence[PlannedFault]) -> None:
         for fault in faults:

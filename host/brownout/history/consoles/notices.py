@@ -14,6 +14,7 @@ BOARD_WAKES = f"{BOARD_STARTS} after deep sleep"
 OVERFLOW, UNPLUGGED = "overflow", "unplugged"  # why output was lost
 _LOSS_NOTICE_PATTERN = re.compile(r"brownout: the console lost (\d{1,18}) bytes( while it was unplugged)?")
 _EXPRESSION_PATTERN = re.compile(r"brownout: (state|leads) is (\{.*\})")
+_OBSERVATION_MARK = "brownout: observed "
 _PROMPT_PATTERN = re.compile(r">>>|MicroPython \S+ on \d{4}-|Code done running\.")  # the last is CircuitPython's
 
 
@@ -40,7 +41,18 @@ def parse_expression_notice(line: str) -> tuple[str, dict[str, Any]] | None:
     return None
 
 
+def split_observation_notice(line: str) -> tuple[str, str, bool] | None:
+    """For a report of rom/lib/stock/observations.py, which may come in the middle of one of the program's lines.
+
+    Returns the program's text before it, a piece of the report, and whether that piece is its last.
+    """
+    own_text, mark, piece = line.partition(_OBSERVATION_MARK)
+    return (own_text, piece[:-1], piece[-1] == ".") if mark and piece.endswith((".", "+")) else None
+
+
 def is_lab_notice(line: str) -> bool:
     if line.startswith((COMMAND_ENDED, COMMAND_RESTARTS, BOARD_STARTS, "brownout: state is ", "brownout: leads is ")):
+        return True
+    if line.startswith(_OBSERVATION_MARK):
         return True
     return parse_loss_notice(line) is not None

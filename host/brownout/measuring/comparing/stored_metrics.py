@@ -171,7 +171,7 @@ def _catches_up_like_log(folder: Path) -> bool:
     if not (folder / MANIFEST).exists():
         return False
     subject = find_subject(read_manifest(folder))
-    return subject.has_clients and not subject.reports_state
+    return not (subject.is_seen_from_outside or subject.reports_state)
 
 
 def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Container[str]) -> StoredMetrics:

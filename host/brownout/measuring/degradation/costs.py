@@ -72,8 +72,8 @@ class DecayRecord(TypedDict):
 
 
 def measure_costs(run: Run) -> dict[str, Any] | None:
-    """None for the brief runs of a search, for a run without clients, and for all pieces of a run but the last."""
-    if run.history.plan.get("workload", {}).get("is_brief") or not run.subject.has_clients:
+    """None for the brief runs of a search, for users' own firmware, and for all pieces of a run but the last."""
+    if run.history.plan.get("workload", {}).get("is_brief") or not _has_costs(run):
         return None
     table = gather_costs(run)
     if not run.piece.is_last:
@@ -100,9 +100,14 @@ def measure_costs(run: Run) -> dict[str, Any] | None:
     }
 
 
+def _has_costs(run: Run) -> bool:
+    """Firmware that only the host times reports none of them."""
+    return not run.subject.is_seen_from_outside
+
+
 def is_followed(run: Run) -> bool:
     """Whether the run is long enough to look for decay."""
-    return run.subject.has_clients and run.plan.duration_s >= MIN_DURATION_S
+    return _has_costs(run) and run.plan.duration_s >= MIN_DURATION_S
 
 
 def summarise_costs(costs: Mapping[str, Any] | None) -> dict[str, Figure]:

@@ -18,6 +18,7 @@ NUMBER_PATTERN = re.compile(r"0x[0-9a-f]+|\d+(?:\.\d+)?", re.IGNORECASE)
 
 # (check, metric) -> its words, for boards that share a state or have a leader
 TIME_LABELS = {
+    ("liveness", "longest_downtime"): "longest downtime",
     ("agreement", "longest_spread"): "longest spread",
     ("agreement", "longest_catch_up"): "longest catch-up",
     ("agreement", "longest_difference"): "longest difference",

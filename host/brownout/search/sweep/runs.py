@@ -245,7 +245,7 @@ def simulate_run(folder: Path | None, firmware: Path | None, firmware_hash: str,
         checks, figures = checkers.run_checks(history, index), RunFigures(index)
         if is_degradation_checked(index):
             checks.append(check_degradation(costs.measure_costs(index), figures.study_fault_rows, map(vars, checks)))
-        is_counted = run.cell.campaign.subject.has_clients  # users' own firmware sends no messages of Brownout's
+        is_counted = run.cell.campaign.under_test is None  # users' own firmware sends no messages of Brownout's
         traffic = measure_costs(index, tally.received, tally.sent_by_kind) if is_counted else None
         measurement = _measure_run(figures, traffic) if _has_figures(run.cell) else Measurement()
         verdict = str(checkers.overall_verdict(checks))

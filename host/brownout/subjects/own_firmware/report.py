@@ -101,13 +101,16 @@ def render_outage_report(folder: Path, verdict: VerdictDocument) -> str:
 
 
 def _describe_convergence(run: Run, verdict: VerdictDocument) -> dict[str, Any]:
-    """The figures of boards that share a state, in the words and the table that all replicas have."""
+    """The figures of boards that share a state or serve clients, in the words and the table that all replicas have."""
     metrics = verdict["metrics"]
-    if run.store is None or "faults" not in metrics:
+    columns = ["median spread", "store catch-up"] if run.store is not None else []
+    columns += ["log downtime"] if run.subject.has_clients else []
+    if not columns or "faults" not in metrics:
         return {"spread": "", "fault_figures": None}
     return {
         "spread": convergence.describe_convergence(metrics["overall"]),
-        "fault_figures": convergence.fault_table(metrics["faults"], ("lasted", "median spread", "store catch-up")),
+        "fault_figures": convergence.fault_table(metrics["faults"], ("lasted", *columns)),
+        "figures_heading": "How soon the boards agree" if run.store is not None else "How long clients waited",
         "marks_note": convergence.MARKS_NOTE,
     }
 

@@ -24,6 +24,7 @@ from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
 from .projects.stored import ProjectCopy, find_project_secrets, unpack_if_changed
+from .serving.session import ServingSession, choose_outage_session
 from .subject import OwnFirmware
 
 
@@ -34,7 +35,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
     def choose_session(self, campaign: Campaign, run_campaign: Callable[..., object]) -> Callable[..., BaseSession]:
         if self.under_test.by_kind:
             return partial(TrialsSession, split_into_trials(campaign), run_campaign)
-        return OutageSession
+        return ServingSession if self.has_clients else OutageSession
 
     def find_secrets(self) -> StandIns:
         return find_project_secrets(self.under_test)
@@ -60,7 +61,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
     def create_simulation(self, plan: Plan, rig: Rig, record: RunRecorder, progress: Progress) -> BaseSession:
         """All outages come in one timeline, also with `by_kind`."""
         require_rig_support(plan, rig, trust_switches=False)
-        return OutageSession(plan, rig, record, create_testbed(plan, rig, None, progress), progress)
+        return choose_outage_session(plan)(plan, rig, record, create_testbed(plan, rig, None, progress), progress)
 
     def may_not_survive_restart(self, plan: Plan) -> bool:
         """The checks of an outage test take a resume for the power cut that it is."""

@@ -25,6 +25,7 @@ from ...subject_table import Subject
 from ...util.plurals import format_count
 from ...util.toml_reader import TomlTable
 from .campaign_file import format_under_test, parse_outage_campaign
+from .serving.operations import register_operations
 
 PREINSTALLED_FIRMWARE = "preinstalled"  # its name, if the boards had it before the run
 CHECK_NAMES = (
@@ -49,14 +50,14 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     why_not_replayed = "your own firmware records nothing to replay; with --rig sim, the same seed gives the same run"
     has_device_proxy = True
     unused_sim_keys = ("serial_ms", "connect_ms", "work_ms", "program_ms", "erase_ms")
-    has_clients = False
     has_wall_clocks = True
     why_judged_at_end = "a test of your own firmware is judged at its end; `stop_after_misses` stops it early"
-    crashes_show_on_console = True
+    is_seen_from_outside = True
 
     def __init__(self, settings: UnderTest | Mapping[str, Any]) -> None:
         super().__init__(settings)
         self._values = vars(settings) if isinstance(settings, UnderTest) else settings
+        self.has_clients = bool(self._values.get("requests"))
         self.needs_virtual_boards = bool(self._values.get("program"))
         self.firmware_name = Path(self._values.get("program") or "").name or PREINSTALLED_FIRMWARE
         self.why_not_simulated = _explain_need_for_real_time(self._values)
@@ -140,12 +141,24 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
     def with_chosen_boards(self, campaign: Campaign, rig: Rig, board_names: Sequence[str]) -> Campaign:
         return replace(campaign, under_test=self.under_test.with_rig_settings(board_names, rig.boards, campaign.source))
 
+    def load_code(self, model: str | None) -> None:
+        if self.has_clients:
+            register_operations(self.under_test.requests, model)
+
+    def explain_unknown_leader(self, campaign: Campaign) -> tuple[str, str]:
+        return "faults cannot select the leader of your own firmware", "boards by name, or other selectors"
+
+    def explain_missing_observations(self, protocols: Sequence[str]) -> str:
+        return "" if self.under_test.is_observed else "[under_test] has neither `observe` nor `state`"
+
     def list_checks(self, plan: StoredPlan) -> list[CheckRow]:
         names = (*CHECK_NAMES, *(name for name, key in KEY_BY_OPTIONAL_CHECK.items() if self._values.get(key)))
         rows = (
             CheckRow(name, ALWAYS, Holds.AT_END, Needs.EVERYTHING, f"{__package__}.checks.{name}") for name in names
         )
-        return [*RUN_HEALTH_ROWS, *rows]
+        shared_rows = super().list_checks(plan) if self.has_clients else ()
+        client_rows = [row for row in shared_rows if row not in RUN_HEALTH_ROWS]
+        return [*RUN_HEALTH_ROWS, *rows, *client_rows]
 
 
 SUBJECT = OwnFirmware

@@ -9,6 +9,7 @@ from ...checkers.analysis.holdings.state_part import StatePart, Term
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.run.verdict_part import Demand, VerdictPart
 from ...checkers.analysis.stats.distribution import Duration
+from ...checkers.analysis.stats.interval_index import Span
 from ...checkers.analysis.timeline.run_index import RunIndex
 from ...checkers.analysis.timeline.timeline import Timeline
 from ...config.faults.kinds import ROAMING
@@ -19,14 +20,15 @@ from ...history.manifest import CrashEntry
 from ...history.types import Check, Verdict
 from ...history.verdict import VerdictDocument
 from ...verdicts import build_verdict
-from .checks import agreement, kind_results, power_cuts, provisions, trial_verdicts
+from .checks import agreement, kind_results, observations, power_cuts, provisions, trial_verdicts
 from .checks.bench_outages import doubt_findings_after_outages
 from .checks.blind_spots import BlindSpots
+from .checks.clients import add_longest_downtime, doubt_after_earlier_data
 from .checks.demands import DEMANDS
 from .checks.explanations import explain_findings
 from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
-from .checks.shown_states import SHOWS, ShownStates
+from .checks.shown_states import EXPRESSION_PERIOD_NS, SHOWS, ShownStates
 from .checks.terms import find_terms
 from .projects.activity import ASSUMED_KIND_KEY
 from .subject import OwnFirmware
@@ -59,7 +61,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         return [demand for demand in demands if demand.applies_to_one_kind or not self.under_test.only]
 
     def has_figures(self) -> bool:
-        return bool(self.under_test.state_signs) and not self.under_test.by_kind
+        return bool(self.under_test.state_signs or self.under_test.has_rules) and not self.under_test.by_kind
 
     def measure_state(self, run: RunIndex, timeline: Timeline) -> SpreadMeter | None:
         if self.under_test.state is None or not (events := run.by_kind.get(SHOWS)):
@@ -79,7 +81,23 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         crashes = [crash for crash in run.manifest.crashes if id(crash) not in logged_ids]
         return crashes, describe_caveats(run, len(logged_ids))
 
+    def list_disturbances(self, run: RunIndex, boards: Sequence[str]) -> list[Span]:
+        assert isinstance(run, Run)
+        return observations.list_disturbances(run, boards)
+
+    def find_sampling_delay_ns(self) -> int:
+        sources = observations.list_sources(self.under_test).values()
+        return EXPRESSION_PERIOD_NS if any(source.expression for source in sources) else 0
+
+    def list_outdated_spans(self, run: RunIndex, board: str) -> list[Span]:
+        assert isinstance(run, Run)
+        return observations.list_outdated_spans(run, board)
+
     def review_check(self, run: Run, check: Check) -> Check:
+        if check.name in observations.RULE_CHECKS and self.under_test.is_observed:
+            check = observations.add_unseen_values(run, check)
+        if self.has_clients:
+            check = add_longest_downtime(run, doubt_after_earlier_data(run, check))
         return explain_findings(run, doubt_findings_after_outages(run, check))
 
     def judge(self, run: Run) -> VerdictDocument | None:
@@ -110,6 +128,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         notes = [f"{text}; `lasts = true` in `state` would forbid that" for text in lost_values[:1]]
         if not self.under_test.is_trial:
             notes += self._warn_of_requests(checks)
+            notes += observations.describe_unmatched_values(checks)
             has_lost_wifi = any(record.kind == ROAMING for record in run.history.faults)
             if has_lost_wifi and run.history.manifest.get(ASSUMED_KIND_KEY):
                 notes.append(ASSUMED_KIND_NOTE)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
+from ...config.campaign.check_table import ChecksPart
 from ...config.campaign.file import MAX_MAELSTROM_NODES, MAX_VOTERS, Campaign, CampaignPart, parse_replica_campaign
 from ...config.campaign.plan_part import PlanPart
 from ...config.faults import kinds
@@ -34,7 +35,7 @@ MAELSTROM_FAULTS = (
 )
 
 
-class Programs(Subject, CampaignPart, PlanPart):
+class Programs(Subject, CampaignPart, PlanPart, ChecksPart):
     keys = PROGRAM_KEYS
     reports_state = True
     can_slow_down = True
@@ -105,7 +106,10 @@ class Programs(Subject, CampaignPart, PlanPart):
                 f"{campaign.source}: workload.model: {model!r} is not a Maelstrom model; allowed: {allowed}"
             )
 
-    def load_code(self) -> None:
+    def explain_missing_observations(self, protocols: Sequence[str]) -> str:
+        return ""
+
+    def load_code(self, model: str | None) -> None:
         register_program_protocol(self.program)
 
     def board_options(self, fault_kinds: Collection[str]) -> dict[str, dict[str, int]]:

@@ -98,7 +98,7 @@ class Servers(Subject, CampaignPart, PlanPart, ChecksPart):
             "other selectors, or `leader` in [server], which names a function of the client",
         )
 
-    def load_code(self) -> None:
+    def load_code(self, model: str | None) -> None:
         register_operations()
 
     def list_checks(self, plan: StoredPlan) -> list[CheckRow]:

@@ -65,6 +65,7 @@ CONTEXTS = {
     "nemesis": '[nemesis]\nkinds = ["cut"]\nevery_s = [3, 4]\nfor_s = [3, 4]',
     "under_test": OUTAGE,
     "under_test.ask": OUTAGE + 'ask = { every_s = 1, text = "t", topic = "t" }',
+    "under_test.values": OUTAGE + 'files = { a = "{put}" }',
     "under_test.follows": OUTAGE + 'leads = { line = "l" }',
     "under_test.boards.b1": OUTAGE + 'boards.b1.works.line = "b"',
     "program": PROGRAM,
@@ -96,6 +97,7 @@ VALUES = (
     *(["reset"], ["cat"], [["b1"], ["b2"]], [["b1"], ["b3"]], {"put": 1}, {"b1": 1}, {"k": [1, 2]}, {"line": "x"}),
     *({"a": ["b2"], "b": ["b1"]}, {"every_s": 1, "text": "t"}, {"b1": {"client_id": "x"}}, {"broker restart": "x"}),
     *({"line": "(?P<value>x)"}, {"b2": ["b1"]}, [{"at_s": 1, "text": "t"}], {"put": {"needs": "all"}}),
+    *({"a": {"pin": 2}}, {"a": {"text": "{request}", "ok": {"line": "{request}"}}}),
     [{"between": ["b1", "b2"], **dict.fromkeys(LINK_KEYS.without("between"), 5)}],
 )
 

@@ -1,7 +1,8 @@
-"""What the figures ask of a subject whose boards show their state in a way of their own; see subject_table.py."""
+"""What figures and rules ask of a subject whose boards show their state in their own way; see subject_table.py."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from ....subject_table import SubjectPart
@@ -39,4 +40,16 @@ class StatePart(SubjectPart):
 
     def list_terms(self, timeline: Timeline) -> list[Term]:
         """In the order in which they began; none if the subject has no way of its own to tell."""
+        return []
+
+    def list_disturbances(self, run: RunIndex, boards: Sequence[str]) -> list[tuple[int, int]]:
+        """When these boards were not left alone, apart from faults and clients. `eventually` is not due then."""
+        return []
+
+    def find_sampling_delay_ns(self) -> int:
+        """How long after a change a board in real time may report its observation."""
+        return 0
+
+    def list_outdated_spans(self, run: RunIndex, board: str) -> list[tuple[int, int]]:
+        """When a board in real time may have been unable to report its observation, apart from pauses."""
         return []

@@ -17,6 +17,7 @@ from typing import Any
 from ....history.observation_reports import ALL_NAMES, ReportedObservation
 from ....history.observation_reports import LOST_TAIL_NS as LOST_TAIL_NS
 from ....protocols.hooks import OBSERVED_EVENT
+from ..holdings.state_part import StatePart
 from ..stats.interval_index import Span, duration_excluding_ns
 from ..timeline.board_lives import NEVER_NS, Uptime
 from ..timeline.boots import Boot
@@ -63,6 +64,8 @@ class ReportedStates:
 
 def read_reported_states(run: Run) -> ReportedStates:
     transit_ns = run.times.max_transit_ns
+    subject = StatePart.of(run.subject)
+    delay_ns = subject.find_sampling_delay_ns()
     send_times = first_send_times(run.history.operations)
     changes_by_board: dict[str, list[StateChange]] = {}
     for board, uptimes in run.timeline.uptimes.items():
@@ -72,12 +75,13 @@ def read_reported_states(run: Run) -> ReportedStates:
                 bounds = _bound_disturbed_times(run, uptime.boot, send_times, transit_ns)
             else:
                 bounds = bound_event_times(uptime.boot.events, send_times, transit_ns)
+            bounds = [(earliest_ns - delay_ns, latest_ns) for earliest_ns, latest_ns in bounds]
             last_report = next((change.shown for change in reversed(changes) if change.before is not None), None)
             if reports := list(_iter_reports(run, uptime, bounds, last_report)):
                 next_boot_ns = following.from_ns if following else NEVER_NS
                 changes += [*reports, *_iter_ending(run, uptime, reports[-1], bounds[-1][0], next_boot_ns)]
         _keep_times_in_order(changes)
-    pauses: dict[str, list[Span]] = {}
+    pauses = {board: subject.list_outdated_spans(run, board) for board in changes_by_board}
     for fault in run.timeline.link_faults:
         for board in fault.frozen:
             pauses.setdefault(board, []).append((fault.from_ns - transit_ns, fault.until_ns + LOST_TAIL_NS))

@@ -26,6 +26,7 @@ POOR_NETWORK = "poor network"  # the campaign's links are slow or lossy, or the 
 STARVED = "starved"  # virtual boards lacked processor time
 RECONNECTING, SUSPECTED, BOOTED, DEGRADED = "reconnecting", "suspected", "booted", "degraded"  # by the boards' events
 NO_POWER, NO_NETWORK = "power", "network"  # as the host has seen them, for users' own firmware
+RETURNING = "returning"  # an application has booted or joined, and has neither served nor used up its time for that
 BoardSpan = tuple[str | None, int, int]  # the board, or None for all; from; until
 
 
@@ -152,12 +153,23 @@ def _iter_observed_losses(cause: str, run: RunIndex) -> Iterator[BoardSpan]:
     )
 
 
+def _iter_returns(run: RunIndex) -> Iterator[BoardSpan]:
+    since_ns: dict[str, int] = {}
+    for event in sorted(run.by_kind.get(RETURNING, ()), key=lambda event: (event.boot, event.sequence)):
+        if not event.fields["is_back"]:
+            since_ns.setdefault(event.board, event.fields["at_ns"])
+        elif event.board in since_ns:
+            yield event.board, since_ns.pop(event.board), event.fields["at_ns"]
+    yield from ((board, from_ns, max(from_ns, run.ended_ns)) for board, from_ns in since_ns.items())
+
+
 SPANS_BY_CAUSE: Mapping[str, Callable[[RunIndex], Iterable[BoardSpan]]] = {
     NOISE: lambda run: [(None, 0, until_ns)] if (until_ns := find_noise_end_ns(run)) else [],
     POOR_NETWORK: _iter_poor_network,
     STARVED: lambda run: [(None, *span) for span in run.starved_ns],
     RECONNECTING: _iter_reconnections,
     SUSPECTED: _iter_suspicions,
+    RETURNING: _iter_returns,
     BOOTED: _iter_boots,
     DEGRADED: _iter_degradations,
     NO_POWER: partial(_iter_observed_losses, NO_POWER),

@@ -374,7 +374,7 @@ def _find_cpu_starved_periods(history: History) -> list[tuple[int, int]]:
 def _build_outages(history: History) -> list[Outage]:
     outages = []
     # A sign of work that only the host has timed must not seem to come after the cut.
-    may_date_back = find_subject(history.plan).has_clients
+    may_date_back = not find_subject(history.plan).is_seen_from_outside
     for fault_id, records in history.fault_records().items():
         applied = next((record for record in records if record.stage is FaultStage.APPLIED), None)
         if applied is None:

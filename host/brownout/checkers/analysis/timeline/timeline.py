@@ -35,7 +35,7 @@ from . import unplanned
 from .board_lives import NEVER_NS, Uptime, date_join, find_unreported_wait, find_uptimes, iter_running_periods
 from .boots import Outage
 from .delays import Delays, convert_disk_waits, convert_path_delays, convert_processor_waits
-from .excuses import SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
+from .excuses import RETURNING, SPANS_BY_CAUSE, Excuse, find_fault_excuses, make_excuse
 from .link_faults import CUT, Link, LinkFault, find_link_faults
 from .mishaps import (
     ABSENCE_KINDS,
@@ -145,6 +145,7 @@ class Timeline:
         changes_ns = [
             outage.from_ns if run.is_lasting(outage.fault) else self.recovered_ns(outage) for outage in run.outages
         ]
+        changes_ns += (excuse.until_ns for excuse in self.list_excuses([RETURNING]) if run.outages)
         return min(run.healed_ns, max(run.led_until_ns, max(changes_ns, default=run.zero_ns)))
 
     @cached_property

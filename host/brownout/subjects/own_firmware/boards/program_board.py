@@ -34,6 +34,7 @@ SIZE_WITH_32_BITS = 0.7  # the same objects take 1 / 0.7 as much heap with 64 bi
 STAND_IN_HEAP_BYTES = 120 * 1024
 ESPNOW_HEAP_BYTES = 17 * 1024  # likewise, once a program imports that one
 WATCH_HEAP_BYTES = 8 * 1024  # for rom/lib/stock/watch.py, which a real board does not have
+OBSERVING_HEAP_BYTES = 14 * 1024  # for rom/lib/stock/observations.py, likewise
 SPARE_HEAP_BYTES = 192 * 1024  # for stand-ins and libraries, on top of a size that the rig file chooses
 DEFAULT_HEAP_BYTES = 224 * 1024
 MAX_MEMORY_SAMPLES = 48
@@ -54,6 +55,7 @@ rom.vfs.mount(rom.vfs.VfsPosix(rom.os.getenv("STAND_INS")), "/rom", readonly=Tru
 rom.sys.path.append("/rom")
 __import__("stock").run(globals())""",
 )
+OBSERVING_BOOT = '__import__("stock.observations").observations.install(__import__("stock").settings["observed"])'
 BOSCH_CHIP_IDS = {"bme68": 0x61, "bme280": 0x60, "bmp280": 0x58, "bmp180": 0x55}  # they share two addresses
 USUAL_I2C_ADDRESSES = (0x23, 0x27, 0x38, 0x3C, 0x40, 0x44, 0x48, 0x53, 0x62, 0x68, 0x76, 0x77)
 I2C_ADDRESS = re.compile(r"addr\w{0,20} *= *(?:const)?[(\[]?(0x[0-9a-f]{2}|[1-9]\d{1,2})\b")
@@ -126,6 +128,8 @@ class ProgramBoard(Chip):
         self._pins_file = image.with_suffix(".pins")  # see rom/lib/stock/watch.py
         self._pins_file.write_bytes(b"")
         self._settings = {"watched": {}, "pins_file": str(self._pins_file), **settings}
+        if "observed" in settings:
+            self._add_to_boot(OBSERVING_BOOT)
         self._settings["wifi_file"] = str(self._wifi_file)
         self._surroundings_file = image.with_suffix(".surroundings")  # see rom/lib/stock/surroundings.py
         self._surroundings: Mapping[str, Any] = {}
@@ -176,6 +180,11 @@ class ProgramBoard(Chip):
     def _read_powered_s(self) -> float:
         return (self._now_us() - self._powered_us) / 1e6
 
+    def _add_to_boot(self, line: str) -> None:
+        """The line runs just before the program. The ROM of other boards stays as it is, and so do their times."""
+        *earlier_lines, start = self.boot_code.splitlines()
+        self.boot_code = "\n".join([*earlier_lines, line, start, ""])
+
     def drive_pin(self, number: int, level: float | None) -> None:
         """level: from 0 to 1; None lets the pin go."""
         with self._pins_file.open("a", encoding="utf-8") as file:
@@ -215,6 +224,7 @@ class ProgramBoard(Chip):
             free_bytes = (chosen_bytes or CHIPS[self.platform].free_bytes) / SIZE_WITH_32_BITS
             heap_bytes = int(free_bytes) + STAND_IN_HEAP_BYTES + ESPNOW_HEAP_BYTES * self._settings["has_espnow"]
             heap_bytes += WATCH_HEAP_BYTES * bool(self._settings["watched"])
+            heap_bytes += OBSERVING_HEAP_BYTES * ("observed" in self._settings)
         return heap_bytes, heap_bytes
 
     def _environment(self) -> dict[str, str]:

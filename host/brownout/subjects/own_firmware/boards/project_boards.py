@@ -102,6 +102,8 @@ class ProjectBoards:
             if web_answer := self.roles.get(name, {}).get("web_answer"):
                 settings["web_answer"] = web_answer
             settings = links.complete_settings(name, settings | {"watched": self.watched})
+            if observed := self.roles.get(name, {}).get("observed"):
+                settings["observed"] = observed
             files = fold_error_constants(files, settings["chip"]["error_numbers"])
             image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             board = create_board(name, model, image, serial_folder / name, settings)

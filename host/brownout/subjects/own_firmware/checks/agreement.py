@@ -43,6 +43,9 @@ LET_SIDES_DIFFER = (
     "during the fault, give one input to a board that cannot reach all others; let no input or restart follow soon"
 )
 KEEP_VALUES = "let a board that has booted ask for the state, or load it, before it announces its own"
+STORE_VALUES = "store the value in flash, and load it at each boot"
+CHANGE_BEFORE_CUT = "let an input change the state before the power is cut"
+ADD_A_BOARD = "run it on two boards or more, or set `lasts = true` in `state`"
 # Among the check's metrics.
 LOST_VALUES_KEY, UNTESTED_PARTITIONS_KEY = "lost_values", "partitions_untested"
 RESTARTS_KEY, BLACKOUTS_KEY = "restarts_by_key", "blackouts_by_key"
@@ -61,17 +64,27 @@ def check(run: Run) -> Check:
     findings, sign = Findings(NAME, kind=FindingKind.LATE), under_test_config(run).state
     assert sign is not None
     states, company = ShownStates(sign, run.boards, run.of(SHOWS)), Company(run)
-    if len(states.boards) < 2:
-        return replace(findings.not_tested("it takes two boards to agree"), remedy="run it on two boards or more")
+    if len(states.boards) < 2 and not sign.lasts:
+        return replace(findings.not_tested("it takes two boards to agree"), remedy=ADD_A_BOARD)
+    if run.plan.is_driven and not states.showing_boards and not any(run.of(NO_STATE)):
+        return findings.not_tested("no board showed a state")
     if silent_boards := [board for board in states.boards if board not in states.showing_boards]:
         findings.open(
             _describe_silent_boards(run, states, silent_boards), {"board": silent_boards[0]}, remedy=SHOW_STATE
         )
-    _report_differences(run, states, company, findings)
+    if len(states.boards) > 1:
+        _report_differences(run, states, company, findings)
     restarts = find_restarts(run, states)
-    _report_lost_values(run, restarts, findings, is_forbidden=sign.lasts)
+    _report_lost_values(run, states, restarts, findings)
     _count_restarts(run, states, restarts, findings)
-    return _conclude(run, states, company, restarts, findings)
+    if len(states.boards) > 1:
+        return _conclude(run, states, company, restarts, findings)
+
+    # `lasts` compares a board with itself.
+    if restarts:
+        return findings.check(f"{states.boards[0]} kept its state over {format_count(len(restarts), 'restart')}")
+    result = findings.not_tested("no restart showed whether a changed value is kept")
+    return result if result.tested else replace(result, remedy=CHANGE_BEFORE_CUT)
 
 
 def _count_restarts(run: Run, states: ShownStates, restarts: Sequence[Restart], findings: Findings) -> None:
@@ -168,19 +181,22 @@ def _explain_unchanged_state(run: Run, findings: Findings, faults: Sequence[Excu
     return result if result.tested else replace(result, remedy=MEND_INPUTS if count else ADD_INPUTS)
 
 
-def _report_lost_values(run: Run, restarts: Sequence[Restart], findings: Findings, *, is_forbidden: bool) -> None:
+def _report_lost_values(run: Run, states: ShownStates, restarts: Sequence[Restart], findings: Findings) -> None:
+    remedy = KEEP_VALUES if len(states.boards) > 1 else STORE_VALUES
     for agreed, booted, *_ in (restart for restart in restarts if restart.is_lost):
         old, new = _quote(agreed, agreed.key), _quote(booted, SINGLE_KEY)
         sentence = (
             f"the boards had agreed on {old}, and lost it without any input: {booted.board} restarted with {new} at"
             f" {run.moment(booted.at_ns)}, and all took that"
         )
-        if is_forbidden:
+        if len(states.boards) == 1:
+            sentence = f"{booted.board} had shown {old}, and restarted with {new} at {run.moment(booted.at_ns)}"
+        if states.sign.lasts:
             steps = (
                 {"board": report.board, "at_s": report.at_ns / 1e9, "note": f"shows {text}"}
                 for report, text in ((agreed, old), (booted, new))
             )
-            findings.wrong(sentence, *steps, kind=FindingKind.LOST, board=booted.board, remedy=KEEP_VALUES)
+            findings.wrong(sentence, *steps, kind=FindingKind.LOST, board=booted.board, remedy=remedy)
         else:
             findings.metrics.setdefault(LOST_VALUES_KEY, []).append(sentence)
 

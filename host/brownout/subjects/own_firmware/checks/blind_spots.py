@@ -91,7 +91,7 @@ class BlindSpots:
             yield f"{join_names(sorted(links))}, which {IMITATED_LINK_NOTE}"
         if boards := self._list_unheard_roles():
             yield f"how the programs work together, since {join_names(boards)} exchanged nothing with another role"
-        if self._has_contacts:
+        if self._has_contacts and not (self._under_test.has_rules or self._under_test.requests):
             yield "whether the boards agree, since the campaign has no `state`"
         if boards := sorted(self._joined_boards - self._network_users):
             yield f"any connection of {join_names(boards)}, which joined Wi-Fi but opened none"

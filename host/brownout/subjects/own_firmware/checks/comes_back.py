@@ -115,12 +115,13 @@ def _is_router_fault(fault: Mapping[str, Any]) -> bool:
 def _has_worked_through_trial(run: Run, recoveries: Sequence[OutageRecovery]) -> bool:
     """A trial has one kind of outage, which need not stop a sign that needs no network. `reconnects` judges it.
 
-    Nor need a fault that is aimed at what boards share.
+    Nor need a fault that is aimed at what boards share, which `state`, rules or clients judge.
     """
     under_test = under_test_config(run)
     is_network_trial = under_test.is_trial and any(run.of(MqttEventKind.LOGIN))
     is_network_trial |= bool(_count_wifi_outages_without_broker(run) or count_met_faults(run))
-    is_about_sharing = bool(under_test.state_signs) or run.stretches.is_excused(None, causes=(*PARTITION_KINDS, "jump"))
+    has_other_checks = bool(under_test.state_signs or under_test.has_rules or under_test.requests)
+    is_about_sharing = has_other_checks or run.stretches.is_excused(None, causes=(*PARTITION_KINDS, "jump"))
     return (is_network_trial or is_about_sharing) and not any(each.is_proven for each in recoveries)
 
 

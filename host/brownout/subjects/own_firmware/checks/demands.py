@@ -21,6 +21,7 @@ from .agreement import (
     TESTED_OUTAGES_KEY,
     UNTESTED_PARTITIONS_KEY,
 )
+from .observations import find_gap_in_observations
 from .one_leader import ELECTIONS_KEY
 from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
 from .shown_states import SINGLE_KEY
@@ -28,6 +29,7 @@ from .still_listens import NO_ANSWERS
 from .uptime import under_test_config
 
 CUT_AFTER_STORING = "add a power cut that comes after a board has stored a new value"
+MEND_OBSERVATIONS = "compare that key with the program, or give the boards `inputs` that lead there"
 NO_RESTART_AFTER_STORING = "no board restarted after it had stored a new value"
 
 
@@ -103,6 +105,13 @@ def _names_local_work(under_test: UnderTest) -> bool:
     return any(alone not in (None, works) for alone, works in signs)
 
 
+def _is_state_only_for_rules(run: Run) -> bool:
+    """A single board has nobody to agree with."""
+    under_test = under_test_config(run)
+    state = under_test.state
+    return under_test.has_rules and state is not None and len(state.boards or run.boards) == 1
+
+
 def _asks_for_answers(run: Run) -> object:
     """Requests may also serve only to make a board work, store a value or show its state."""
     under_test = under_test_config(run)
@@ -112,7 +121,8 @@ def _asks_for_answers(run: Run) -> object:
 
 # fmt: off
 DEMANDS = (
-    Demand(("under_test.state", "under_test.inputs"), "`state`", "agreement", lambda _run: True, ADD_INPUTS),
+    Demand(("under_test.state", "under_test.inputs"), "`state`", "agreement", lambda _run: True, ADD_INPUTS,
+           is_excused=_is_state_only_for_rules),
     Demand(("under_test.state.lasts",), "`lasts`", "agreement", _if_set(lambda one: one.state and one.state.lasts),
            "let an input change the state before the power is cut, and give none until the boards agree again",
            _find_gap_in_restarts),
@@ -137,5 +147,9 @@ DEMANDS = (
     Demand(("under_test.staggered",), "`staggered`", "reconnects", _if_set(lambda one: one.staggered),
            "let three boards or more retry through a long `broker_refuse` or `broker_kill`; or remove `staggered`",
            _find_gap_in_retries),
+    Demand(("under_test.observe",), "`always`", "invariants", lambda _run: True, MEND_OBSERVATIONS,
+           find_gap_in_observations, is_excused=lambda run: run.plan.is_driven),
+    Demand(("under_test.observe",), "`eventually`", "eventually", lambda _run: True, MEND_OBSERVATIONS,
+           find_gap_in_observations, is_excused=lambda run: run.plan.is_driven),
 )
 # fmt: on

@@ -36,6 +36,8 @@ def check(run: Run) -> Check:
     terms = find_terms(run.timeline, under_test)
     if not terms and not run.of(ROLE):
         errors = [event.fields["error"] for event in run.of(NO_STATE) if event.fields["sign"] == "leads"]
+        if run.plan.is_driven and not errors and run.ended_ns - run.zero_ns < run.converge_ns:
+            return findings.not_tested("the test was over before a board had to lead")
         reason = f"; its expression fails with {errors[-1]}" if errors else ""
         findings.open(f"no board ever showed that it leads{reason}", remedy="compare `leads` with what the boards show")
         return findings.check("")

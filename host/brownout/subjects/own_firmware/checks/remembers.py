@@ -58,7 +58,8 @@ def check(run: Run) -> Check:
     under_test = under_test_config(run)
     if under_test.is_trial and len([*run.of("boot")]) <= len(run.boards):
         return findings.not_tested("no board restarted in this outage")
-    if _report_unmatched_line_patterns(run, under_test, findings):
+    # A test that drives the boards may give them nothing to store.
+    if not run.plan.is_driven and _report_unmatched_line_patterns(run, under_test, findings):
         return findings.check("")
     events_by_board = {board: sorted_board_events(run, board, *TRACKED_KINDS) for board in run.boards}
     patterns = learn_value_patterns(events_by_board.values())
@@ -148,6 +149,8 @@ def _conclude(
             return findings.not_tested("no board reported a stored value")
         if not _has_storing_board_lost_power(run):
             return findings.not_tested("no board that stores values lost its power")
+        if run.plan.is_driven and not findings.unknown:
+            return findings.not_tested("no board restarted after it had stored a value")
         if not findings.unknown:
             findings.open(
                 f"{format_count(promise_count, 'acknowledged value')}, but no board was seen to restart after one"

@@ -12,8 +12,9 @@ from typing import Any
 
 from ....checkers.analysis.run.own_metrics import find_common_value
 from ....checkers.merging import Combiner, combine_by_name
+from ....consistency.workloads import MODELS
 from ....history.types import NOTHING_TO_ACT_ON
-from . import agreement, lockstep, one_leader, remembers, still_listens
+from . import agreement, clients, lockstep, observations, one_leader, remembers, still_listens
 
 
 def _join(lists: Sequence[Sequence[Any]]) -> list[Any]:
@@ -26,6 +27,14 @@ def _unite(lists: Sequence[Sequence[str]]) -> list[str]:
 
 def _find_longest(durations: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
     return max(durations, key=lambda duration: duration["ms"])
+
+
+def _find_greatest(values: Sequence[float | None]) -> float | None:
+    return max((value for value in values if value is not None), default=None)
+
+
+def _keep_common_keys(tables: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    return {key: value for key, value in tables[0].items() if all(key in table for table in tables)}
 
 
 def _for_each_key(combiner: Combiner) -> Combiner:
@@ -86,5 +95,16 @@ COMBINERS_BY_CHECK: Mapping[str, Mapping[str, Combiner]] = {
         agreement.LOST_VALUES_KEY: _join,
         "longest_delay_of_reports_ms": max,
     },
+    **dict.fromkeys(observations.RULE_CHECKS, {observations.UNSEEN_KEY: _keep_common_keys}),
+    "durability": _sums("acknowledged_in_the_log", "acknowledged_by_gossip"),
+    "linearizability": {**_sums("operations", "search_steps"), "keys": max},
+    "examination": {"requests": sum, "boards": min, "kinds": min},
+    "liveness": {
+        **_sums("operations_after_heal", "operations_after_heal_done"),
+        "first_ok_after_heal_s": max,
+        clients.DOWNTIME_KEY: _find_longest,
+    },
+    "majority": {**_sums("outages_of_a_minority_checked", "unseen"), "longest_stall_s": _find_greatest},
+    **dict.fromkeys(MODELS, _sums("answers")),
     "one leader": {**_sums("terms", one_leader.ELECTIONS_KEY), "longest_failover": _find_longest},
 }

@@ -38,6 +38,8 @@ def check(run: Run) -> Check:
         return findings.not_tested("the campaign names no health signal for local work (`alone`)")
     line_patterns = [text for kind, text in health_checks.values() if kind == LINE]
     if line_patterns and not any(run.of("alone")):
+        if run.plan.is_driven and not run.stretches.is_excused(None, causes=(NETWORK,)):
+            return findings.not_tested("no board was without its network")
         findings.open(
             f"`alone` in [under_test], {line_patterns[0]!r}, matches no line of any console; {format_sample_lines(run)}"
         )

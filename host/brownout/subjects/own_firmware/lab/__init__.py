@@ -56,15 +56,27 @@ def require_rig_support(plan: Plan, rig: Rig, *, trust_switches: bool) -> None:
             find_start(Path(program))
 
 
+def require_possible_inputs(plan: Plan, rig: Rig) -> None:
+    """The same for the inputs that Python code gives while the run goes on."""
+    assert plan.under_test is not None
+    _require_projects_where_needed(plan.under_test, rig)
+    if isinstance(rig.place, ChipSpec) and any(entry.topic for entry in plan.under_test.inputs):
+        raise UsageError("emulated chips have no network; type on the console instead")
+    if not runs_projects(rig):
+        _require_named_topics(plan, plan.under_test)
+
+
 def _require_named_topics(plan: Plan, under_test: UnderTest) -> None:
     """A command may work a heater or a valve, so a real device gets none on a topic that Brownout has chosen."""
     topics = [fault.parameters["topic"] for fault in plan.faults if fault.kind == "retained_command"]
     topics += [under_test.ask.topic] if under_test.ask else []
+    topics += [form.topic for form in under_test.requests.values()]
+    topics += [entry.topic for entry in under_test.inputs] if plan.is_driven else []
     for topic in (topic for topic in topics if topic in under_test.suggested_topics):
         raise UsageError(
             f"this campaign sends commands on {topic}, a topic that `brownout new outage` chose for virtual boards."
             " If they are safe for your real device, delete it from `suggested_topics` in [under_test]; otherwise"
-            " delete the `ask` and the `retained_command` faults that use it"
+            " delete the `ask`, the `requests` and the `retained_command` faults that use it"
         )
 
 
@@ -92,6 +104,16 @@ def _require_projects_where_needed(under_test: UnderTest, rig: Rig) -> None:
         return
     if any(sign.expression for sign in under_test.state_signs.values()):
         raise UsageError("only virtual MicroPython boards can report an `expression`; name a line or a topic instead")
+    for name, value in under_test.observe.items():
+        if value.needs_project:
+            what = "an `expression`" if value.expression else "a `pin`"
+            raise UsageError(
+                f"observe.{name}: only virtual MicroPython boards can report {what}; name a line or a topic instead"
+            )
+        if value.topic and isinstance(rig.place, ChipSpec):
+            raise UsageError(f"observe.{name}: emulated chips have no network; name a console line instead")
+    if isinstance(rig.place, ChipSpec) and any(form.uses_broker for form in under_test.requests.values()):
+        raise UsageError("emulated chips have no network: `requests` in [under_test] must use the console")
     if under_test.web_answer:
         raise UsageError("only virtual MicroPython boards have a stub for their web server; remove `web_answer`")
     if any(under_test.calls_every_s.values()):

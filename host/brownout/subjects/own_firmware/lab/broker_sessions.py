@@ -58,6 +58,7 @@ class BrokerSessions:
         levels = (under_test.ask.topic if under_test.ask else "").split("/")
         request_filter = "/".join("+" if "{count}" in level else level for level in levels)
         self._sessions = {board: BoardSession(under_test.topic_for_board(board, request_filter)) for board in boards}
+        self._client_messages: dict[tuple[str, str], None] = {}  # the topic and text of the latest requests
         self.broker_users: set[str] = set()  # the boards that have tried to connect
         self.last_publishers: dict[str, str] = {}  # topic -> board, except where the host sends
         self.unsupported_protocols: dict[str, None] = {}  # what clients spoke instead of MQTT, in order
@@ -65,6 +66,15 @@ class BrokerSessions:
 
     def add_command_topic(self, board: str, topic: str) -> None:
         self._sessions[board].command_topics.add(topic)
+
+    def add_client_message(self, topic: str, text: str) -> None:
+        self._client_messages[topic, text] = None
+        if len(self._client_messages) > MAX_TOPICS:
+            del self._client_messages[next(iter(self._client_messages))]
+
+    def is_client_message(self, topic: str, text: str) -> bool:
+        """Whether it is a client's request, and so no sign of a board. Answers may come on the same topic."""
+        return (topic, text) in self._client_messages
 
     def is_host_topic(self, board: str, topic: str) -> bool:
         """Whether the host sends to this board there."""

@@ -31,6 +31,7 @@ from ..projects.imitated_links import BUS_USERS_KEY, describe_unknown_peers, lis
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
 from .requests import PeriodicRequester, fill_placeholders
+from .simulated_rules import ApplicationJudge
 
 USAGE_EXIT_WINDOW_NS = 5_000_000_000  # a command that exits this soon, and never works, was given a wrong command line
 
@@ -92,6 +93,7 @@ class HealthCheckMixin:
     may_send_nothing = False
     has_missed_too_often = False  # see `stop_after_misses`
     crashes_are_usage_errors = False  # the command never worked and exited at once, which is no crash of the firmware
+    state_observer: ApplicationJudge | None = None  # only the simulator applies the user's rules while it runs
     clock: Clock
     names: tuple[str, ...]
     progress: Progress

@@ -112,7 +112,7 @@ class RecoveryAwareInjector(FaultInjector):
                 continue
             if healthy_since_ns is None:
                 healthy_since_ns = self.testbed.now_ns() - int(self.testbed.under_test.every_s * 1e9)
-            must_wait = bool(self.watch.obstacle) or self._is_blocked_by_overdue_step(fault)
+            must_wait = bool(self.watch.obstacle) or self.is_heal_awaited() or self._is_blocked_by_overdue_step(fault)
             must_wait = must_wait or (not self._active_faults and self.is_any_link_undecided())
             if self.agreement is None or self._active_faults or must_wait:
                 must_wait = must_wait or self.recovery.is_any_board_undecided(boards, healthy_since_ns)

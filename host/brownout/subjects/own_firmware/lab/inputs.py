@@ -66,8 +66,10 @@ class InputGiver:
         expects_requests: Callable[[], bool] = lambda: False,
     ) -> None:
         self._testbed, self._due_inputs, self._is_due = testbed, due_inputs, is_due
-        self._inputs: Sequence[BoardInput] = testbed.under_test.inputs
-        self._publish: Publish | None = testbed.open_publisher() if any(one.topic for one in self._inputs) else None
+        self._inputs: dict[int, BoardInput] = dict(enumerate(testbed.under_test.inputs))
+        self._publish: Publish | None = (
+            testbed.open_publisher() if any(one.topic for one in self._inputs.values()) else None
+        )
         self._releases_ns: dict[tuple[str, int], int] = {}  # (board, pin) -> when to let it go
         self._repeats: list[tuple[int, int, str]] = []  # further presses: when, of which entry, on which board
         self._expects_requests = expects_requests
@@ -78,8 +80,11 @@ class InputGiver:
     def cancel(self) -> None:
         self._is_cancelled = True
 
-    def give(self, due: DueInput) -> None:
-        entry = self._inputs[due.index_in_campaign]
+    def give(self, due: DueInput, entry: BoardInput) -> None:
+        """entry: it need not be one that the campaign had when the run began."""
+        self._inputs[due.index_in_campaign] = entry
+        if entry.topic and self._publish is None:
+            self._publish = self._testbed.open_publisher()
         # Boards get different texts, so that their changes conflict if a partition keeps them apart.
         for position, board in enumerate(entry.boards or self._testbed.names[:1]):
             with suppress(RigError):  # a fault may have taken the cable or the broker away
@@ -90,7 +95,7 @@ class InputGiver:
             while not self._is_due(due):
                 if not self._wait():
                     return
-            self.give(due)
+            self.give(due, self._inputs[due.index_in_campaign])
         while (self._expects_requests() or self._releases_ns or self._repeats) and self._wait():
             continue
 

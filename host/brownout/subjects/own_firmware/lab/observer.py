@@ -17,6 +17,7 @@ from typing import Any
 from brownout_node.core import schema
 from paho.mqtt.client import topic_matches_sub
 
+from ....checkers.analysis.timeline.excuses import RETURNING
 from ....config.campaign.under_test import LINE, TOPIC, UnderTest
 from ....execution.resumption import Resumption
 from ....hardware.transport.telemetry import Telemetry
@@ -32,6 +33,7 @@ from ....on_gateway.devices.events import MAX_TEXT_BYTES
 from ....util.patterns import SlowPatternError, TimeLimitedPattern, captured_key_values
 from ..checks.shown_states import INPUT
 from .broker_sessions import BrokerSessions
+from .observations import ObservationKeeper
 from .state_signs import StateSignReader
 
 SERIAL_CHANNEL, MQTT_CHANNEL, HOST_CHANNEL = "serial", "mqtt", "host"
@@ -70,6 +72,7 @@ class BootState:
     dropped_line_count: int = 0
     last_signs_ns: dict[str, int] = field(default_factory=dict)  # by the name of the sign
     network_failures: set[str] = field(default_factory=set)  # the reasons why the board has no network
+    interrupted_line: str = ""  # the start of a line into which a report of observations has come
     early_events: list[tuple[int, str, Mapping[str, Any]]] = field(default_factory=list)  # time, kind, fields
 
 
@@ -87,6 +90,7 @@ class BoardObserver(Telemetry):
         self.crashes: list[Crash] = []
         self.probe_errors: dict[str, str] = {}  # board -> why its last probe failed
         self.line_listeners: list[Callable[[str, int, str], None]] = []  # called with board, boot and console line
+        self.topic_listeners: list[Callable[[str, str], None]] = []  # called with the topic and text of each message
         self.message_listeners: list[Callable[[str], None]] = []  # called with each board that is heard at the broker
         self.now_ns = self._now_ns = now_ns
         self._boot_states = {board: BootState() for board in boards}
@@ -102,6 +106,10 @@ class BoardObserver(Telemetry):
         self._restart_pattern = compile_pattern(under_test.restarts) if under_test.restarts else None
         self._reason_pattern = compile_pattern(under_test.reason) if under_test.reason else None
         self._state_signs = StateSignReader(under_test, compile_pattern)
+        self.observations: ObservationKeeper | None = None
+        if under_test.is_observed:
+            emit = partial(self._emit_event, channel=HOST_CHANNEL)
+            self.observations = ObservationKeeper(under_test, boards, compile_pattern, emit)
         self._console_parsers = {board: ConsoleParser(self._is_custom_start_line) for board in boards}
         self._under_test = under_test
         health_checks = {board: under_test.health_checks(board).items() for board in boards}
@@ -176,6 +184,9 @@ class BoardObserver(Telemetry):
             for board in boards:
                 self.power_cut_count += not available
                 self._boot_states[board].has_power = available
+                if self.observations is not None and not available:
+                    self._boot_states[board].interrupted_line = ""
+                    self.observations.end_boot(board)
                 self._emit_event(board, "power", {"there": available, "why": reason}, HOST_CHANNEL)
                 self.sessions.end_dead_connection(board)
 
@@ -236,14 +247,21 @@ class BoardObserver(Telemetry):
         with self._state_lock:
             self._emit_event(board, INPUT, {"what": what, "entry": entry_index}, HOST_CHANNEL)
 
+    def record_return(self, board: str, *, is_back: bool, at_ns: int) -> None:
+        """Records from when on a board owes clients no answer, or owes them again; see serving/returns.py."""
+        with self._state_lock:
+            self._emit_event(board, RETURNING, {"is_back": is_back, "at_ns": at_ns}, HOST_CHANNEL)
+
     # What the boards do.
 
     def on_console_line(self, board: str, text: str) -> None:
-        if not text:
+        if not (text or self._boot_states[board].interrupted_line):
             return
         with self._state_lock:
             if board in self._reset_buffers:
                 self._reset_buffers[board].append(text)
+                return
+            if self.observations is not None and not (text := self._take_observation_notice(board, text)):
                 return
             if loss := notices.parse_loss_notice(text):
                 self.record_console_gap(board, *loss)
@@ -261,8 +279,27 @@ class BoardObserver(Telemetry):
             if not isinstance(text, PartialLine):  # a partial line may be noise from a floating wire
                 self.last_alive_ns[board] = self._now_ns()
                 self._emit_events(board, self._state_signs.read_line(text), SERIAL_CHANNEL)
+                if self.observations is not None:
+                    self.observations.read_line(board, text)
             self._match_reports(board, state, text)
             self._record_line_and_signs(board, state, text)
+
+    def _take_observation_notice(self, board: str, text: str) -> str:
+        """Returns the line as the program has printed it, or an empty text if that is not complete yet."""
+        assert self.observations is not None
+        state = self._boot_states[board]
+        if notice := notices.split_observation_notice(text):
+            own_text, piece, is_last = notice
+            if not isinstance(text, PartialLine):
+                state.interrupted_line += own_text
+                self.observations.read_report_piece(board, piece, is_last=is_last)
+            return ""
+        if not state.interrupted_line or notices.is_lab_notice(text):
+            return text
+        if isinstance(text, PartialLine):  # it comes again once it is whole
+            return PartialLine(state.interrupted_line + text)
+        whole_line, state.interrupted_line = state.interrupted_line + text, ""
+        return whole_line
 
     def _match_reports(self, board: str, state: BootState, text: str) -> None:
         """Emits what the line says about stored values and restarts."""
@@ -328,7 +365,11 @@ class BoardObserver(Telemetry):
     def on_mqtt_message(self, topic: str, payload: bytes) -> None:
         """Records an MQTT message for the board that its topic names. The host's own messages are ignored."""
         text = payload.decode(errors="backslashreplace")
+        for topic_listener in self.topic_listeners:
+            topic_listener(topic, text)
         with self._state_lock:
+            if self.sessions.is_client_message(topic, text):
+                return
             is_will = self.sessions.record_status_message(
                 topic, payload[:MAX_TEXT_BYTES].decode(errors="backslashreplace")
             )
@@ -342,6 +383,8 @@ class BoardObserver(Telemetry):
                 self._emit_event(board, name, {}, MQTT_CHANNEL)
             if not is_will:
                 self._emit_events(board, self._state_signs.read_message(board, topic, text), MQTT_CHANNEL)
+                if self.observations is not None:
+                    self.observations.read_message(board, topic, text)
             if self._admit_within_rate_limit(board, state):
                 self._emit_event(board, "message", {"topic": topic, "payload": text}, MQTT_CHANNEL)
         if passed_checks or not (is_will or self._topic_checks[board]):  # other topics may come from other clients
@@ -356,6 +399,7 @@ class BoardObserver(Telemetry):
             for board in boards
             if any(topic_matches_sub(topic_filter, topic) for topic_filter in self._topic_checks[board].values())
             or self._state_signs.has_topic(board, topic)
+            or (self.observations is not None and self.observations.has_topic(board, topic))
         )
         by_name = (board for board in boards if self._under_test.topic_for_board(board, "{board}") in topic.split("/"))
         return next(by_health_check, "") or self.sessions.find_publisher(topic) or next(by_name, "")
@@ -438,6 +482,8 @@ class BoardObserver(Telemetry):
         fields |= {"unheard": True} if missed_early_output else {}
         fields |= {SILENT_BOOT: True} if is_silent else {}
         self._emit_event(board, "boot", {**fields, "implementation": "", "version": "", "firmware": ""}, SERIAL_CHANNEL)
+        if self.observations is not None:
+            self.observations.begin_boot(board)
         early_events, state.early_events = state.early_events, []
         for at_ns, kind, early_fields in early_events:
             ago_ms = early_fields.get("ago_ms", 0) + (now_ns - at_ns) // 1_000_000

@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from ....config.campaign.planner import Plan
+from ....config.campaign.workload import WorkloadPlan
 from ....config.faults.kinds import KINDS, POWERS_OFF
 from ....config.faults.planned import PlannedFault
 from ....execution.script.injector import POLL_S, ScriptInjector, describe_fault
@@ -25,7 +26,8 @@ MAX_EXTENSION_S = 60.0
 def has_script(plan: Plan) -> bool:
     """Whether the plan has steps that must keep their place among its faults."""
     assert plan.under_test is not None
-    return bool(plan.waits) or any(not entry.every_s for entry in plan.under_test.inputs)
+    has_operations = bool(plan.workload.get("operations"))
+    return bool(plan.waits) or has_operations or any(not entry.every_s for entry in plan.under_test.inputs)
 
 
 class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
@@ -44,12 +46,13 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
         first_s: float,
     ) -> None:
         """faults, first_s: those of the plan that are still to come, and from when on. A resume skips the rest."""
-        self._entries = testbed.under_test.inputs
+        self._entries = list(testbed.under_test.inputs)
         due_inputs = iter_due_inputs(self._entries, plan.faults, plan.duration_s)
         self._inputs = [
             due for due in due_inputs if due.at_s >= first_s and not self._entries[due.index_in_campaign].every_s
         ]
-        moments = list_moments(faults, self._inputs, plan.waits, plan.duration_s)
+        load = WorkloadPlan.from_json(plan.workload)
+        moments = list_moments(faults, load.operations, plan.waits, plan.duration_s, load.loads, self._inputs)
         super().__init__(testbed, faults, record, start_ns, moments)
 
     def _run_script(self) -> None:
@@ -72,15 +75,16 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
         self._end_faults(moment.ends)
         self._start_faults(moment.starts)
 
-    def _give_requests(self, moment: Moment) -> None:
-        for index in moment.requests:
-            self.giver.give(self._inputs[index])
+    def _give_inputs(self, moment: Moment) -> None:
+        for index in moment.inputs:
+            due = self._inputs[index]
+            self.giver.give(due, self._entries[due.index_in_campaign])
         if self._has_timed_input(moment):
             self.note_outlasted_faults(f"the input at {moment.at_s:g} s")
 
     def _has_timed_input(self, moment: Moment) -> bool:
         """Only such an input can come late. The campaign gives one with `each_fault` no exact place."""
-        return any(not self._entries[self._inputs[index].index_in_campaign].each_fault for index in moment.requests)
+        return any(not self._entries[self._inputs[index].index_in_campaign].each_fault for index in moment.inputs)
 
     def _is_over(self, fault: PlannedFault) -> bool:
         """A restart ends only with its boards' boots, but an input may be meant for a board that is still starting."""
@@ -116,7 +120,7 @@ class OutageScriptInjector(ScriptInjector, RecoveryAwareInjector):
             if turn is None or turn.is_set() or end_s > at_s + waited_s:
                 continue
             inner_moments = [moment for moment in self._moments if at_s - POLL_S <= moment.at_s < end_s]
-            has_inner_steps = any(moment.requests or moment.waits for moment in inner_moments)
+            has_inner_steps = any(moment.requests or moment.inputs or moment.waits for moment in inner_moments)
             if has_inner_steps and at_s + waited_s < end_s + MAX_EXTENSION_S:
                 continue
             turn.set()

@@ -87,12 +87,18 @@ class RecoveryMonitor:
 
     def are_boards_up(self) -> bool:
         """Whether each board has shown a sign of work since its power returned, unless a fault keeps it from that."""
+        return not self.list_starting_boards()
+
+    def list_starting_boards(self) -> list[str]:
+        """Those that have not."""
         with self._lock:
-            return all(
-                state.last_healthy_ns >= state.powered_ns
-                for state in self._board_states.values()
-                if state.has_power and not (state.network_failures and state.needs_network)
-            )
+            return [
+                board
+                for board, state in self._board_states.items()
+                if state.has_power
+                and not (state.network_failures and state.needs_network)
+                and state.last_healthy_ns < state.powered_ns
+            ]
 
     def is_any_board_undecided(self, boards: Iterable[str], healthy_since_ns: int) -> bool:
         """Whether one of these boards may yet recover or fail. healthy_since_ns: older signs of work are not recent."""

@@ -36,7 +36,7 @@ from ..checks.silent_tasks import PAUSES_KEY, find_pauses_s, iter_silent_tasks
 from ..checks.stalls import Stall, StallFinder
 from ..checks.uptime import sorted_board_events, under_test_config
 from ..checks.world_faults import find_overflow_ns
-from .session import OutageSession
+from ..serving.session import choose_outage_session
 from .simulated import SimulatedProjectTestbed
 
 MAX_LOOKS = 2  # each costs up to as much as the run itself
@@ -187,5 +187,5 @@ def inspect_board(plan: Plan, rig: Rig, board: str, at_ns: int, errors_from_ns: 
 
     testbed.engine.call_at(at_ns, inspect_and_stop)
     with suppress(NotSimulatedError, RigError):
-        OutageSession(plan, rig, InMemoryRunRecorder(plan), testbed).run()
+        choose_outage_session(plan)(plan, rig, InMemoryRunRecorder(plan), testbed).run()
     return inspection

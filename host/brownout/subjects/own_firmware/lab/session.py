@@ -1,4 +1,4 @@
-"""Carries out a run against users' own firmware: there are no clients and no protocols.
+"""Carries out a run against users' own firmware. serving/session.py adds clients to it.
 
 The boards do their normal work while faults come and go. At the end everything is healed, and the boards get the time
 that the campaign allows them to recover. Must not judge.
@@ -13,8 +13,8 @@ from functools import partial
 from typing import Any
 
 from ....errors import TerminationInterrupt
-from ....execution.base_session import BaseSession
 from ....execution.faults.injector import FaultInjector
+from ....execution.ruled_session import RuledSession
 from ....util.clock import Signal
 from ....util.plurals import format_count
 from .agreement_monitor import AgreementMonitor
@@ -28,7 +28,7 @@ PROGRESS_INTERVAL_S = 600.0
 POST_RECOVERY_NS = 1_000_000_000  # the last sign of work must come this long after the boards have recovered
 
 
-class OutageSession(BaseSession):
+class OutageSession(RuledSession):
     """An outage run. testbed: a BlackBoxTestbed or a BlackBoxChipTestbed."""
 
     testbed: Any
@@ -54,6 +54,8 @@ class OutageSession(BaseSession):
         require_capable_broker(self.testbed.observer.sessions.lacking_features)
         if self.testbed.observer.slow_pattern_errors:
             raise self.testbed.observer.slow_pattern_errors[0]
+        if (observations := self.testbed.observer.observations) is not None and observations.errors:
+            raise observations.errors[0]
 
     def create_workload(self) -> Any:
         return self.testbed.requester
@@ -80,6 +82,8 @@ class OutageSession(BaseSession):
             limit_s = plan.checks["converge_within_s"]
             self._agreement = AgreementMonitor(testbed.observer, testbed.names, testbed.under_test, limit_s)
             injector.agreement = self._agreement
+        if testbed.state_observer is not None:
+            injector.stage_listeners.append(testbed.state_observer.on_fault_record)
         if testbed.under_test.inputs:
             self._start_inputs(injector)
 
@@ -111,7 +115,8 @@ class OutageSession(BaseSession):
             with self._catch_first_interrupt():
                 name, duration_s = f"campaign {self.plan.campaign}", self.plan.duration_s
                 while (elapsed_s := (self.testbed.now_ns() - start_ns) / 1e9) < duration_s:
-                    if self.testbed.has_missed_too_often:
+                    self.on_campaign_tick()
+                    if self.testbed.has_missed_too_often or self.should_end_early():
                         break
                     self.progress(name, int(elapsed_s * 10), int(duration_s * 10))
                     self.raise_background_error()
@@ -120,6 +125,11 @@ class OutageSession(BaseSession):
         finally:
             stop_signal.set()
             reporter.join(1.0)
+
+    @property
+    def _has_ended_early(self) -> bool:
+        """Whether the user's `until` has ended the campaign."""
+        return "ended_early" in self.manifest
 
     @contextmanager
     def _catch_first_interrupt(self) -> Iterator[None]:
@@ -146,10 +156,15 @@ class OutageSession(BaseSession):
             with self._catch_first_interrupt():
                 if self.was_interrupted:
                     injector.skip_pending_faults()
+                elif not self._has_ended_early:
+                    self.should_end_early()
                 self.progress("waiting until the boards work again, before the next fault", 0, 1)
                 self.raise_background_error()
                 self.testbed.clock.sleep(0.2)
         self._finish_inputs(injector)
+        if self.testbed.under_test.has_rules:
+            self._wait_for_last_faults(injector)  # the metrics are those of the campaign's end
+            self._start_and_end.end()
         super().end_faults(injector)
         if isinstance(injector, OutageScriptInjector) and (self.plan.waits or injector.script_record["late"]):
             self.manifest["script"] = injector.script_record
@@ -161,21 +176,30 @@ class OutageSession(BaseSession):
         """The last ones are late if the campaign's clock has stood still."""
         while self._inputs is not None and self._inputs.task.is_alive():
             with self._catch_first_interrupt():
-                if self.was_interrupted or self.testbed.has_missed_too_often:
+                if self.was_interrupted or self.testbed.has_missed_too_often or self._has_ended_early:
                     self._inputs.cancel()
                     injector.skip_pending_faults()
                 self.raise_background_error()
                 self.testbed.clock.sleep(POLL_INTERVAL_S)
 
     def wait_for_progress(self) -> None:
+        self._wait_until_boards_work()
+        self._wait_until_boards_rest()
+
+    def _wait_until_boards_work(self) -> None:
         """Waits until each board has recovered and then shown one more sign of work, or has run out of time."""
         self.progress("waiting until the boards work again", 0, 1)
         self._wait_for_recovery(since_ns=0)
         self._wait_for_recovery(since_ns=self.testbed.now_ns() + POST_RECOVERY_NS)
         self._skip_to_tcp_timeout()
         self.progress("waiting until the boards work again", 1, 1)
+
+    def _wait_until_boards_rest(self) -> None:
+        """Gives them the time to agree, and that which the user's `eventually` needs."""
+        calm_until_ns = self.testbed.now_ns() + self._start_and_end.closing_calm_s * 1e9
         if self._agreement is not None:
             self._wait_for_agreement(self._agreement)
+        self._wait_while(lambda: self.testbed.now_ns() < calm_until_ns)
 
     def _wait_for_agreement(self, agreement: AgreementMonitor) -> None:
         self.progress("waiting until the boards agree", 0, 1)

@@ -23,6 +23,7 @@ from ....labs.simulated.engine import SimEngine
 from ....labs.simulated.testbed import VirtualTimeTestbed
 from ....labs.virtual.switches import LabControlClient, build_lab_switches
 from ....util.clock import Clock
+from ..boards.simulated.board import ProgramStop
 from ..boards.simulated.lab import SimulatedLab as SimulatedLab
 from ..projects.activity import OVERFLOWS_KEY
 from .health import HealthCheckMixin, describe_project_boards
@@ -30,6 +31,7 @@ from .lab_needs import describe_project
 from .observer import FLOOD_S, MAX_LINES_PER_S, BoardObserver
 from .page_visits import start_visits
 from .requests import Publish
+from .simulated_rules import ApplicationJudge
 from .switches import observe_switches
 from .world import ProjectWorld
 
@@ -108,6 +110,9 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self._stand_ins = StandIns.read(directory) if directory else StandIns()
         self._trace = hashlib.sha256()
         observer.subscribe(self._add_to_trace)
+        if plan.under_test.has_rules and observer.observations is not None:
+            self.state_observer = ApplicationJudge(plan, self.engine, observer.observations, observer.find_boot)
+            observer.subscribe(self.state_observer.on_events)
         self.lab = ProjectLab(self.engine, self.clock, rig, plan.sim, self.names, plan.seed)
         self.world, self.boards = self, self.lab.chips
         self._stack = ExitStack()
@@ -147,6 +152,8 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             lambda warning: self.progress(warning, 1, 1),
         )
         self.lab.proxy.on_event = partial(self.engine.call_at, 0, self.collect_link_events)
+        for name, board in self.boards.items():
+            board.on_stop = partial(self._on_program_stop, name)
         if self.inspected_board:
             self.boards[self.inspected_board].keeps_tasks = True
             self.boards[self.inspected_board].keeps_errors_from_ns = self.keeps_errors_from_ns
@@ -170,6 +177,15 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         if log is not None:
             log.write(f"{self.now_ns() / 1e9:.6f} {self._stand_ins.mask(line, 'text')}\n")
         self.observer.on_console_line(board, line)
+
+    def _on_program_stop(self, board: str, stop: ProgramStop) -> None:
+        """The switch is read only later, and no observation may outlive its program."""
+        if (observations := self.observer.observations) is None:
+            return
+        if stop is ProgramStop.DEEP_SLEEP:
+            observations.end_program(board)
+        else:
+            observations.end_boot(board)
 
     def _name_flood(self, board: str, line: str) -> None:
         self._flooded_seconds[board] += 1
@@ -249,4 +265,5 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             "sign_errors": dict(self.observer.probe_errors),
             OVERFLOWS_KEY: {name: board.overflow_ns for name, board in self.boards.items() if board.overflow_ns},
             "trace_hash": self._trace.hexdigest(),
+            **({} if self.state_observer is None else {"observed": dict(self.state_observer.conclude())}),
         }

@@ -31,7 +31,7 @@ class StateSignReader:
 
     def read_message(self, board: str, topic: str, text: str) -> Iterator[Observation]:
         signs = {name: sign for name, sign in self._signs.items() if self._matches_topic(sign, board, topic)}
-        return self._read_signs({name: _find_wildcard_levels(sign.topic, topic) for name, sign in signs.items()}, text)
+        return self._read_signs({name: find_wildcard_levels(sign.topic, topic) for name, sign in signs.items()}, text)
 
     def _read_signs(self, topic_keys: Mapping[str, str], text: str) -> Iterator[Observation]:
         found = {name: list(self._read_text(name, text, topic_key)) for name, topic_key in topic_keys.items()}
@@ -52,20 +52,32 @@ class StateSignReader:
         return bool(sign.topic) and topic_matches_sub(self._under_test.topic_for_board(board, sign.topic), topic)
 
     def _read_text(self, name: str, text: str, topic_key: str) -> Iterator[Observation]:
-        values = [(SINGLE_KEY, text.strip())]
-        if name in self._patterns:
-            if not (match := self._patterns[name].search(text)):
-                return
-            values = captured_key_values(match)
+        values = read_values(self._patterns.get(name), text, topic_key)
+        if values is None:
+            return
         if name != "state":
             yield ROLE, {"leads": name == "leads"}
             return
-        for key, value in values:
-            parts = [part for part in (topic_key, key) if part not in ("", SINGLE_KEY)]
-            yield SHOWS, {"key": "/".join(parts) or SINGLE_KEY, "value": value}
+        yield from ((SHOWS, {"key": key, "value": value}) for key, value in values)
 
 
-def _find_wildcard_levels(topic_filter: str, topic: str) -> str:
+def read_values(pattern: TimeLimitedPattern | None, text: str, topic_key: str) -> list[tuple[str, str]] | None:
+    """The keys and values that a line or a message shows; None if it does not match. Without a pattern it is one value.
+
+    topic_key: the part of the message's topic that its wildcards stand for.
+    """
+    values = [(SINGLE_KEY, text.strip())]
+    if pattern is not None:
+        if not (match := pattern.search(text)):
+            return None
+        values = captured_key_values(match)
+    return [
+        ("/".join(part for part in (topic_key, key) if part not in ("", SINGLE_KEY)) or SINGLE_KEY, value)
+        for key, value in values
+    ]
+
+
+def find_wildcard_levels(topic_filter: str, topic: str) -> str:
     """The part of the topic that + and # stand for."""
     filters, levels = topic_filter.split("/"), topic.split("/")
     matched = [level for pattern, level in zip(filters, levels, strict=False) if pattern == "+"]

@@ -83,7 +83,14 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self.observer.continue_after(resumption)
 
     def _bring_up_boards(self) -> None:
-        setup = build_lab_setup(self.under_test, self.directory / "lab", self.boards, self.seed, self.progress)
+        setup = build_lab_setup(
+            self.under_test,
+            self.directory / "lab",
+            self.boards,
+            self.seed,
+            self.progress,
+            drives_pins=self._plan.is_driven,
+        )
         lab = self.acquire_lab(setup)
         self.names = tuple(board.name for board in self.boards)
         power = self.power
@@ -187,9 +194,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
             self.observer.opened_ns = self.hub.opened_ns
         self.observer.subscribe(self._end_console_lines_on_power_loss)
         check_kinds = [kind for board in self.names for kind, _text in self.under_test.health_checks(board).values()]
-        with (
-            nullcontext() if TOPIC in check_kinds else suppress(RigError)
-        ):  # a bench's broker may deny the subscription
+        needs_messages = TOPIC in check_kinds or any(value.topic for value in self.under_test.observe.values())
+        needs_messages |= any(form.uses_broker for form in self.under_test.requests.values())
+        with nullcontext() if needs_messages else suppress(RigError):  # a bench's broker may deny the subscription
             self._listen_to_broker()
         # measure lag even without a broker
         lag = self.observer.lag = self.observer.lag or HostLagMonitor(None, self.now_ns)

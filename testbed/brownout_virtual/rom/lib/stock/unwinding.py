@@ -3,11 +3,14 @@
 MicroPython shows a stack only in a traceback, so an exception is thrown into each of them. A program may catch that.
 It then gets another wherever it next waits, which may show the callers that the first did not reach. The lab's
 simulated/stacks.py reads what this module writes.
+
+The lab gives the same signal when a test first drives a pin, and then the program goes on. Code that every board loads
+for that purpose would move the garbage collections, so that a test and the campaign that it saves would differ.
 """
 
 import sys
 
-from . import stepped
+from . import host_files, settings, stepped
 
 _MAX_THROWS = 12  # into one thread
 _turns = stepped.turns
@@ -22,6 +25,11 @@ class Stop(BaseException):
 
 def begin(is_spinning):
     """Reports the tasks, and raises in the thread that calls it."""
+    if not settings["watched"] and _is_any_pin_driven():
+        settings["watched"] = {"expressions": [], "quiet_boards": []}
+        _turns.unwind = None
+        _turns.schedule(_start_watch, None)
+        return
     _other_threads.extend(stepped.threads.list_others())
     _replace_waits(_refuse_wait)
     stepped.caught_errors.report()
@@ -33,6 +41,17 @@ def begin(is_spinning):
     _replace_waits(_throw)
     _turns.unwind, _turns.on_thread_end = _begin_thread, _end_thread
     _begin_thread(is_spinning)
+
+
+def _is_any_pin_driven():
+    with host_files.open(settings["pins_file"], "r") as changes:
+        return bool(changes.read(1))
+
+
+def _start_watch(_argument):
+    from .watch import Watch
+
+    Watch({})
 
 
 def _replace_waits(function):

@@ -19,6 +19,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
+from enum import Enum, auto
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -41,6 +42,12 @@ LINE_US, BUFFERED_LINES = 1000, 2000  # a line of ten characters takes this long
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
 STEPPED_HEAP_BYTES = 28 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
+
+
+class ProgramStop(Enum):
+    POWER_LOSS = auto()
+    RESTART = auto()
+    DEEP_SLEEP = auto()
 
 
 @dataclass(frozen=True)
@@ -79,6 +86,9 @@ class SimulatedBoard(ProgramBoard):
         self._turn = 0  # grows with each turn and each stop, which voids the calls that were scheduled before
         self._busy_until_us: int | None = None  # set while it waits, and no change has woken it yet
         self._after_pause: Callable[[], None] | None = None
+        self.on_stop: Callable[[ProgramStop], None] = lambda _stop: None  # called at the very instant
+        self._is_falling_asleep = False
+        self._lacks_watch = False  # a test has begun to drive the pins of the running program
 
     # What the host sees and does.
 
@@ -98,6 +108,15 @@ class SimulatedBoard(ProgramBoard):
         console = self._sockets.get(CONSOLE)
         if self.plugged and isinstance(console, StreamSocket):
             console.data_received(data)
+
+    def drive_pin(self, number: int, level: float | None) -> None:
+        super().drive_pin(number, level)
+        if self._settings["watched"]:
+            return
+        # The running program has to wake up and start its watch, and later boots have one from the beginning.
+        self._settings["watched"] = {"expressions": [], "quiet_boards": []}
+        self._lacks_watch = True
+        self._wake_now()
 
     def set_paused(self, is_paused: bool) -> None:
         self.is_paused = is_paused and bool(self._sockets)
@@ -184,11 +203,18 @@ class SimulatedBoard(ProgramBoard):
         finally:
             for fd in child_fds:
                 os.close(fd)
-        self._masks = 0, 0, 0
+        self._masks, self._lacks_watch = (0, 0, 0), False
         self._serve_turn(files)
+
+    def _sleep_deeply(self, sleep_ms: int) -> None:
+        self._is_falling_asleep = True
+        super()._sleep_deeply(sleep_ms)
+        self._is_falling_asleep = False
 
     def _reap_process(self, *, powered: bool) -> None:
         super()._reap_process(powered=powered)
+        stop = ProgramStop.RESTART if powered else ProgramStop.POWER_LOSS
+        self.on_stop(ProgramStop.DEEP_SLEEP if self._is_falling_asleep else stop)
         self._turn, self._busy_until_us, self._after_pause = self._turn + 1, None, None
         if self._files is not None:
             self._files.close()
@@ -211,6 +237,10 @@ class SimulatedBoard(ProgramBoard):
 
     def _wake(self) -> None:
         if self._busy_until_us is not None and self._read_masks() != self._masks:
+            self._wake_now()
+
+    def _wake_now(self) -> None:
+        if self._busy_until_us is not None:
             self._engine.call_at(1000 * (self._busy_until_us - ORIGIN_US), self._begin_turn, self._turn)
             self._busy_until_us = None
 
@@ -222,6 +252,8 @@ class SimulatedBoard(ProgramBoard):
             return
         self._turn, self._busy_until_us, self._masks = turn + 1, None, self._read_masks()
         horizon_us = ORIGIN_US + self._engine.heap[0][0] // 1000 if self._engine.heap else 0
+        if self._lacks_watch:
+            horizon_us, self._lacks_watch = SHOW_STACKS, False  # see `begin` in the ROM's unwinding.py
         self._files.answer(self._now_us(), horizon_us, *self._masks)
         self._serve_turn(self._files)
 
