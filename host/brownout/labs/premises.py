@@ -29,6 +29,7 @@ from ..hardware.flashing.prompt import UnresponsiveError
 from ..hardware.flashing.releases import PRINT_RELEASE_CODE, describe_old_release
 from ..hardware.gateway.computers import require_lasting_files
 from ..hardware.gateway.connection import GatewayUnreachableError, open_gateway
+from ..hardware.gateway.wifi_profiles import require_lasting_wifi
 from .bench import BenchSpec
 from .bench.new_rig import read_gateway_facts
 from .bench.qualify import read_saved_findings
@@ -114,7 +115,7 @@ def list_checks(rig: Rig) -> Iterator[DoctorCheck]:
 
 def list_computer_checks(rig: Rig, boards: Sequence[str]) -> Iterator[DoctorCheck]:
     for name in (name for name in boards if name in rig.computers and rig.broker is not None):
-        yield f"disk {name}", partial(check_disk, rig.gateways[name])
+        yield f"disk {name}", partial(check_disk, rig.gateways[name], bool(rig.board(name).outlet))
         yield f"radio {name}", partial(check_radio, rig, rig.gateways[name])
 
 
@@ -148,10 +149,12 @@ def _format_remote_command(spec: GatewaySpec, command: str) -> str:
     return shlex.join(["ssh", "-t", *(["-p", str(spec.port)] if spec.has_port else []), destination, command])
 
 
-def check_disk(spec: GatewaySpec) -> str:
-    """Checks that the folder with a Pi's journal survives a power cut."""
+def check_disk(spec: GatewaySpec, has_outlet: bool = False) -> str:
+    """Checks that the folder with a Pi's journal survives a power cut, and with an outlet also its Wi-Fi profile."""
     with closing(open_gateway(spec)) as gateway:
         require_lasting_files(gateway, spec.tools)
+        if has_outlet:
+            require_lasting_wifi(gateway)
         kind, *problems = gateway.run(["sh", "-c", DISK_SCRIPT, "sh", spec.tools], check=False).stdout.split() or ["?"]
     if problems:
         state = "can only be read" if problems == ["read-only"] else f"is in memory ({kind})"

@@ -20,6 +20,7 @@ from ..flashing.releases import MIN_MICROPYTHON_VERSION
 from .connection import GatewayUnreachableError, UnknownNameError
 from .service import START_TIMEOUT_S, SystemdService, find_python, start_service
 from .setup import ON_GATEWAY_FOLDER, SERIAL_TOOL, GatewayFile, install_files, serial_agent_path
+from .wifi_profiles import require_lasting_wifi
 
 SERVICE_NAME = "brownout-board"
 REFUSED_LOGIN_TIMEOUT_S = 16.0  # long enough for five logins, with the growing delay between them
@@ -119,6 +120,8 @@ class ComputerBoards:
             self._errors_by_unreachable_board[name] = error
             return
         self._errors_by_unreachable_board.pop(name, None)
+        if self._rig.board(name).outlet:
+            require_lasting_wifi(self._gateways[name])
         setup_computer(self._gateways[name], self._rig.gateways[name].tools)
         self._ready_boards.add(name)
 

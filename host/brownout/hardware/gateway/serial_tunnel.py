@@ -39,6 +39,7 @@ from ...on_gateway.serial_agent import (
 )
 from ...util.serial_path import SerialPath, control_line_states
 from ...util.terminal_escape import escape_for_terminal
+from .wifi_profiles import after_first_sync
 
 if TYPE_CHECKING:
     from .connection import CommandStream, SshGateway
@@ -133,6 +134,8 @@ class SerialTunnel:
         self._holder = _describe_this_process()
         claim = hashlib.sha256(repr([(use or BoardUse()).id, gateway.name, *ports]).encode()).hexdigest()
         self._command = ["sh", "-c", TAKE_BACK_SCRIPT, "sh", self._holder, claim, tool, "carry", *ports.values()]
+        if unreachable_timeout_s is not None:
+            self._command = after_first_sync(self._command)
         directory.mkdir(parents=True, exist_ok=True)
         self._local_ports = [_LocalPort(directory / board) for board in ports]
         self._control_lines = [control_line_states(port) for port in ports.values()]

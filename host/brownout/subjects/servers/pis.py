@@ -33,6 +33,7 @@ from ...hardware.gateway.computers import (
 from ...hardware.gateway.connection import GatewayUnreachableError, SshGateway, open_gateway
 from ...hardware.gateway.service import START_TIMEOUT_S, SystemdService, find_python, find_unit_folder, start_service
 from ...hardware.gateway.setup import GatewayFile, install_files, sync_paths
+from ...hardware.gateway.wifi_profiles import after_first_sync, require_lasting_wifi
 from ...history.absences import BOARD_GATEWAYS_KEY
 from ...labs import premises
 from ...labs.bench import BenchSpec
@@ -136,7 +137,7 @@ class Pi:
 
     def follow_agent(self, board: ServerBoard) -> None:
         """Returns when the session has ended."""
-        with closing(self.gateway.open_stream([*self._agent_argv, "attach", self._root])) as stream:
+        with closing(self.gateway.open_stream(after_first_sync([*self._agent_argv, "attach", self._root]))) as stream:
             board.follow(stream)
 
     def restart_agent(self) -> bool:
@@ -225,6 +226,8 @@ class Pis:
         def reach(name: str) -> None:
             if error := wait_for_computer(lab.gateways[name], self._rig.boots_within_s(name)):
                 raise error
+            if self._rig.board(name).outlet:
+                require_lasting_wifi(lab.gateways[name])
             self.machines[name] = Pi(self._rig, name, lab.gateways[name])
             if self._rig.use is not None and self._rig.use.is_continued:
                 self.machines[name].take_over_server()
