@@ -11,6 +11,7 @@ from probe_chips import CHIPS_FOLDER, list_programs, read_answers
 from program_boards import run_program
 
 BOARDS = {"esp32": "esp32", "rp2": "pico-w"}
+RECORDED_RELEASE = "1.27"
 MANUAL = Path(__file__).parents[2] / "docs" / "reference" / "outage-tests.md"
 # Each boot runs the next program, and the last one says that it is done.
 MAIN = """
@@ -25,7 +26,12 @@ while True:
 """
 CAMPAIGN = """
 campaign = {{ name = "probes", duration_s = 1, boards = 1 }}
-under_test = {{ program = "app", board = "{board}", works = {{ line = "^said" }}, back_within_s = 120 }}
+[under_test]
+program = "app"
+board = "{board}"
+micropython = "{release}"
+works = {{ line = "^said" }}
+back_within_s = 120
 """
 UNASKED_STATION = """
 import espnow, network, time
@@ -50,7 +56,8 @@ fault = [{ kind = "roaming", select = ["b1"], at_s = 2, for_s = 12 }]
 
 def read_recorded_answers(platform):
     answers = json.loads((CHIPS_FOLDER / "answers" / f"{platform}.json").read_text())
-    assert answers.pop("image")[0] == platform
+    image = answers.pop("image")
+    assert (image[0], image[2].rpartition(".")[0]) == (platform, RECORDED_RELEASE)
     return answers
 
 
@@ -62,14 +69,14 @@ def list_limits():
 
 def run_in_simulator(folder, board):
     (folder / "app" / "main.py").write_text(MAIN)
-    (folder / "probes.toml").write_text(CAMPAIGN.format(board=board))
+    (folder / "probes.toml").write_text(CAMPAIGN.format(board=board, release=RECORDED_RELEASE))
     rig = load_rig("sim")
     history = simulate(plan(read_campaign(folder / "probes.toml"), rig, 1), rig).history
     return [event.fields["text"] for event in history.events if event.kind == "line"]
 
 
 def run_on_virtual_board(folder, board):
-    with run_program(folder, MAIN, board=board) as (virtual_board,):
+    with run_program(folder, MAIN, board=board, roles={"b1": {"micropython": RECORDED_RELEASE}}) as (virtual_board,):
         virtual_board.next_said()
         return virtual_board.lines
 

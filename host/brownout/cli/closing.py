@@ -206,6 +206,7 @@ def _describe_verdict(document: VerdictDocument, story: Story | None, layout: La
 
     verdict = document["verdict"]
     seed_text = f" (campaign {document['campaign']}, seed {document['seed']})" if "campaign" in document else ""
+    seed_text += f" with MicroPython {document['micropython']}" if "micropython" in document else ""
     lines = layout.wrap("", verdict.upper() + seed_text, f"bold {VERDICT_COLOURS[verdict]}")
     for check in document["checks"] if verdict == "valid" and is_folded else ():
         if check.get("metrics", {}).get("unmet_waits"):  # it has passed without reaching what the script aims at

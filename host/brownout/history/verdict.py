@@ -102,6 +102,7 @@ class VerdictDocument(TypedDict):
     judged: NotRequired[dict[str, Any]]  # how much of the run was judged
     mishaps: NotRequired[list[dict[str, Any]]]
     notes: NotRequired[list[str]]  # sentences that the terminal and the report show
+    micropython: NotRequired[str]  # the release for which it holds, if virtual boards ran a project
     trace_hash: NotRequired[str]  # of a simulated run
     pieces: NotRequired[int]  # in how many pieces a long run was judged
     outages: NotRequired[list[OutageRow]]  # of an outage test, like `provisions`

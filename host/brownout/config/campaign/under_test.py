@@ -69,6 +69,8 @@ from .shared_state import (
 )
 
 ESP32, PICO_W = BOARDS = "esp32", "pico-w"  # what a virtual board can imitate
+RELEASES = ("1.24", "1.25", "1.26", "1.27", "1.28", "1.29", "1.30")  # of MicroPython, which it can imitate too
+NEWEST_RELEASE = RELEASES[-1]
 DEFAULT_PROMISED_PATTERN = r"^promised (?P<key>\S+) (?P<value>.*)"
 DEFAULT_FOUND_PATTERN = r"^found (?P<key>\S+) (?P<value>.*)"
 DEFAULT_SAVING_PATTERN = r"^saving (?P<key>\S+) (?P<value>.*)"
@@ -140,6 +142,7 @@ class UnderTest:
     staggered: bool = False
     library: str = ""
     board: str = ""
+    micropython: str = ""  # the release that `board` has; empty: the newest
     backoff_s: float = 0.0
     stop_after_misses: int = 0
     notice_within_s: float = 0.0
@@ -440,6 +443,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         None),
     "board": Key(one_of(BOARDS),
         "the hardware that a virtual board imitates; by default guessed from `program`", None),
+    "micropython": Key(one_of(RELEASES),
+        "the [release](outage-tests.md#releases) that a virtual board imitates; by default the newest", None),
     "heap_kib": Key(integer_in(0, 32_768),
         "the memory that `program` finds free on a virtual board, in KiB; by default that of `board`", None),
     "own_networks": Key(TEXTS,

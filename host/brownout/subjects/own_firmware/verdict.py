@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from ...checkers.analysis.holdings.gossip_spread import SpreadMeter
 from ...checkers.analysis.holdings.state_part import StatePart, Term
@@ -31,6 +32,7 @@ from .checks.shown_holdings import ShownStateMeter
 from .checks.shown_states import EXPRESSION_PERIOD_NS, SHOWS, ShownStates
 from .checks.terms import find_terms
 from .projects.activity import ASSUMED_KIND_KEY
+from .projects.chip_releases import DROPPED_USES_KEY, RELEASE_KEY
 from .subject import OwnFirmware
 
 ASSUMED_KIND_NOTE = "the kind of board is a guess, and each loses Wi-Fi in its own way; set `board` in [under_test]"
@@ -109,6 +111,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         document = build_verdict(run.history, checks, run)
         if trials.notes:
             document["notes"] = [*document.get("notes", ()), *trials.notes]
+        _add_release(document, trials.manifests)
         return document | {
             "first": trials.first or document["first"],
             "outages": trials.rows,
@@ -137,8 +140,18 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
             notes += blind_spots.describe()
         if notes:
             document["notes"] = [*document.get("notes", ()), *notes]
+        _add_release(document, [run.history.manifest])
         document["outages"] = kind_results.summarise_outages(run, checks)
         document["provisions"] = provisions.build_provision_rows(checks, document["outages"])
+
+
+def _add_release(document: VerdictDocument, manifests: Sequence[Mapping[str, Any]]) -> None:
+    """Names the MicroPython that virtual boards have imitated, and what the project uses that the newest one lacks."""
+    for manifest in manifests:
+        if manifest.get(RELEASE_KEY):
+            document["micropython"] = manifest[RELEASE_KEY]
+        if notes := [note for note in manifest.get(DROPPED_USES_KEY, ()) if note not in document.get("notes", ())]:
+            document["notes"] = [*document.get("notes", ()), *notes]
 
 
 SUBJECT = OwnFirmwareVerdict

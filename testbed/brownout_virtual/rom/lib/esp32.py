@@ -3,7 +3,7 @@
 import binascii
 
 import machine
-from stock import Inert, keep, settings, use
+from stock import Inert, chip, keep, settings, use
 
 HEAP_DATA, HEAP_EXEC = 4, 1
 WAKEUP_ALL_LOW, WAKEUP_ANY_HIGH = False, True
@@ -26,6 +26,12 @@ def hall_sensor():
 
 def idf_heap_info(capabilities):
     return [(200000, 100000, 80000, 90000)]
+
+
+if chip["can_free_bluetooth"]:
+
+    def bt_controller_mem_release():
+        """Does nothing: a program that needs the memory sets `heap_kib`."""
 
 
 def wake_on_ext0(pin=None, level=False):

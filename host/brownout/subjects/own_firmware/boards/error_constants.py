@@ -7,7 +7,7 @@ port would put in Linux's number, whatever rom/lib/stock/errors.py says.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 # Comments and strings are matched only so that they are passed over.
 COMMENT_STRING_OR_CONSTANT = re.compile(
@@ -18,11 +18,19 @@ COMMENT_STRING_OR_CONSTANT = re.compile(
 )
 
 
-def fold_error_constants(files: Mapping[str, bytes], numbers: Mapping[str, int]) -> dict[str, bytes]:
-    """numbers: those of the chip that differ from Linux's, by name. Each file keeps its size and its lines."""
+def fold_error_constants(
+    files: Mapping[str, bytes], numbers: Mapping[str, int], missing: Collection[str] = ()
+) -> dict[str, bytes]:
+    """numbers: those of the chip that the interpreter may not have, by name. missing: the names that the chip lacks.
+
+    Each file keeps its lines, and its size unless it has a missing name.
+    """
 
     def fold(found: re.Match[bytes]) -> bytes:
-        number = numbers.get((found["name"] or b"").decode())
+        name = (found["name"] or b"").decode()
+        if name in missing:  # the compiler does not see through this, so the module is asked when the line runs
+            return found[0].replace(b"errno", b"(errno or 0)", 1)
+        number = numbers.get(name)
         if number is None:
             return found[0]
         return (b"%d" % number + b"\n" * found[0].count(b"\n")).ljust(len(found[0]))

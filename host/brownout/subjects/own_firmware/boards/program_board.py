@@ -23,7 +23,8 @@ from ....labs.components.chip import BOOT, Chip, ChipModel
 from ....labs.components.flash_image import ROM
 from ....on_gateway.mqtt_packets import PacketError, packet_bounds, parse_credentials
 from ..projects.activity import LARGER_HEAP_KEY, Activity
-from ..projects.chip_table import CHIPS
+from ..projects.chip_releases import DROPPED_USES_KEY, RELEASE_KEY, describe_dropped_uses, list_keyword_calls
+from ..projects.chip_table import CHIPS, find_chip
 from ..projects.hints import list_wifi_names
 from ..projects.imitated_links import LINKS_BY_STAND_IN, NTP_SERVER, TCP
 from ..projects.project import PICO_W, Project
@@ -71,15 +72,28 @@ def _list_i2c_addresses(source: str) -> list[int]:
 
 
 def describe_board(
-    project: Project, board: str, number: int, port: int, *, has_tls: bool, is_kind_assumed: bool = False
+    project: Project,
+    board: str,
+    number: int,
+    port: int,
+    *,
+    has_tls: bool,
+    is_kind_assumed: bool = False,
+    release: str = "",
 ) -> dict[str, Any]:
     """The `settings` of rom/lib/stock. board: which kind. port: the one at which it finds the lab's broker."""
     source = project.source.lower()
     platform = "rp2" if board == PICO_W else "esp32"
-    chip = CHIPS[platform].without_refusals() if is_kind_assumed else CHIPS[platform]
+    chip = find_chip(platform, release)
+    if is_kind_assumed:
+        chip = chip.without_refusals()
     return {
         "platform": platform,
         "chip": asdict(chip),
+        "error_constants": chip.compiled_error_numbers,
+        "positional_only": list_keyword_calls(project, chip),
+        "names_queue": "asyncio" in source and "queue" in source,
+        DROPPED_USES_KEY: describe_dropped_uses(project, platform),
         "is_kind_assumed": is_kind_assumed,
         "unique_id": f"{chip.id_prefix}02b0b0b0{number:04x}",  # its last six bytes are the MAC
         "port": port,
@@ -363,6 +377,8 @@ class ProgramBoard(Chip):
             **super().state(),
             "stand_ins": sorted(stand_ins),
             "is_kind_assumed": self._settings.get("is_kind_assumed", False),
+            RELEASE_KEY: self._settings["chip"]["release"],
+            DROPPED_USES_KEY: self._settings.get(DROPPED_USES_KEY, []),
             LARGER_HEAP_KEY: self._settings.get("free_bytes", 0) > CHIPS[self.platform].free_bytes,
             "memory": self._memory_log.to_json(),
             PASSWORDS_KEY: sorted(self._passwords),

@@ -79,8 +79,9 @@ class ProjectBoards:
     ) -> Iterator[Board]:
         """Yields the boards, switched off. ports: board -> its port at the proxy."""
         paths = {name: self.roles.get(name, {}).get("program") or self.program for name in ports}
+        release = next((role.get("micropython", "") for role in self.roles.values()), "")  # it is the same for all
         try:
-            projects = {path: load_project(Path(path), self.library) for path in dict.fromkeys(paths.values())}
+            projects = {path: load_project(Path(path), self.library, release) for path in dict.fromkeys(paths.values())}
         except (RigError, UsageError) as error:
             raise LabError(str(error)) from None
         notes = {note for one in projects.values() for note in (one.left_out_note, one.describe_byte_order_marks())}
@@ -95,7 +96,7 @@ class ProjectBoards:
             kind = self.board or project.guess_board()
             is_assumed = not (self.board or project.find_board())
             settings = describe_board(
-                project, kind, number, port, has_tls=bool(self.certificate), is_kind_assumed=is_assumed
+                project, kind, number, port, has_tls=bool(self.certificate), is_kind_assumed=is_assumed, release=release
             )
             if heap_kib := self.roles.get(name, {}).get("heap_kib"):
                 settings["free_bytes"] = 1024 * heap_kib
@@ -104,7 +105,7 @@ class ProjectBoards:
             settings = links.complete_settings(name, settings | {"watched": self.watched})
             if observed := self.roles.get(name, {}).get("observed"):
                 settings["observed"] = observed
-            files = fold_error_constants(files, settings["chip"]["error_numbers"])
+            files = fold_error_constants(files, settings["error_constants"], settings["chip"]["missing_errors"])
             image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             board = create_board(name, model, image, serial_folder / name, settings)
             board.project_files = set(project.files)

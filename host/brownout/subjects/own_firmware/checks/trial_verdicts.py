@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -31,6 +31,7 @@ class TrialVerdicts:
     def __init__(self, run: Run) -> None:
         history = run.history
         self.notes: list[str] = []
+        self.manifests: list[Mapping[str, object]] = []  # of the trials that count
         self._checks_by_name: dict[str, list[tuple[str, Check]]] = {}  # each with its kind of outage
         self.first: FirstViolation | None = None
         under_test = UnderTest.from_json(StoredPlan.of(history).under_test)
@@ -54,6 +55,7 @@ class TrialVerdicts:
                     )
                 continue
             blind_spots.add(trial_history)
+            self.manifests.append(trial_history.manifest)
             for check in checks:
                 self._checks_by_name.setdefault(check.name, []).append((kind, check))
             is_acquitted = result.result == NOT_TRIED and document["verdict"] == Verdict.INVALID

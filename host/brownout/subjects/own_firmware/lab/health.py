@@ -27,6 +27,7 @@ from ..projects.activity import (
     WITNESSED_KEY,
     Activity,
 )
+from ..projects.chip_releases import DROPPED_USES_KEY, RELEASE_KEY
 from ..projects.imitated_links import BUS_USERS_KEY, describe_unknown_peers, list_radio_buses
 from ..projects.missing import explain_missing_part
 from .observer import BoardObserver
@@ -73,6 +74,8 @@ def describe_project_boards(states: Mapping[str, Mapping[str, Any]]) -> dict[str
         PEERS_KEY: {board: sorted(activity.peers) for board, activity in activities.items()},
         LARGER_HEAP_KEY: any(state.get(LARGER_HEAP_KEY) for state in states.values()),
         WITNESSED_KEY: bool(activities),
+        RELEASE_KEY: next((state[RELEASE_KEY] for state in states.values() if RELEASE_KEY in state), ""),
+        DROPPED_USES_KEY: sorted({text for state in states.values() for text in state.get(DROPPED_USES_KEY, ())}),
         ASSUMED_KIND_KEY: any(state.get("is_kind_assumed") for state in states.values()),
         MQTT_ONLY_KEY: [
             board

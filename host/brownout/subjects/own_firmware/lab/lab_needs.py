@@ -35,6 +35,7 @@ def describe_project(under_test: UnderTest, boards: Sequence[str], *, drives_pin
     project = {name: getattr(under_test, name) for name in ("program", "library", "board")}
     project["files"] = _fill_in_values(under_test, under_test.files)
     has_settings = under_test.heap_kib or under_test.own_networks or under_test.web_answer or under_test.is_observed
+    has_settings = has_settings or under_test.micropython
     if under_test.programs or under_test.board_files or has_settings:
         project["roles"] = {board: _describe_role(under_test, board) for board in boards}
     expressions = [
@@ -80,6 +81,7 @@ def _describe_role(under_test: UnderTest, board: str) -> dict[str, Any]:
         "program": under_test.program_for_board(board),
         "files": _fill_in_values(under_test, files),
         "heap_kib": under_test.heap_kib,
+        "micropython": under_test.micropython,
         "own_networks": under_test.own_networks,
         "web_answer": under_test.web_answer,
         "observed": _describe_observed(under_test, board),

@@ -1,12 +1,18 @@
 """How the stock images of an ESP32 and a Pico W differ. The lab and the stand-ins of its boards read it from here.
 
 tests/chips holds the stand-ins to the answers of real images. Where no probe shows a value, its comment has the source.
+Those answers are from MicroPython 1.27; what 1.30 has changed is from its source.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+
+from ....config.campaign.under_test import NEWEST_RELEASE
+
+LAST_RELEASE_OF_OLD_NAMES = "1.29"
+CHANGING_ERRORS = {"EBUSY": 16, "ECONNREFUSED": 111}  # not every release has these names
 
 
 @dataclass(frozen=True)
@@ -52,12 +58,25 @@ class ChipTraits:
     timer_ids: tuple[int, ...] = ()
     max_watchdog_ms: int = 0
 
+    # What depends on the release. The defaults hold up to 1.29.
+    release: str = LAST_RELEASE_OF_OLD_NAMES
+    missing_errors: tuple[str, ...] = ("EBUSY",)  # of CHANGING_ERRORS
+    positional_only: Mapping[str, str] = field(default_factory=dict)  # asyncio's function -> a refused keyword
+    has_task_queue: bool = False  # `asyncio.Queue`
+    can_free_bluetooth: bool = False  # `esp32.bt_controller_mem_release()`
+
+    @property
+    def compiled_error_numbers(self) -> dict[str, int]:
+        """The error numbers on which this chip's compiler and an interpreter of any release could disagree."""
+        numbers = {**CHANGING_ERRORS, **self.error_numbers}
+        return {name: number for name, number in numbers.items() if name not in self.missing_errors}
+
     def without_refusals(self) -> ChipTraits:
         """For a project that may be meant for another chip, and so cannot be blamed for that chip's calls."""
         return replace(self, missing_names=(), timer_ids=(), max_watchdog_ms=0)
 
 
-# By `sys.platform`.
+# By `sys.platform`, with the names of releases up to 1.29.
 CHIPS = {
     "esp32": ChipTraits(
         machine="Generic ESP32 module with ESP32",
@@ -139,3 +158,33 @@ CHIPS = {
         max_watchdog_ms=8388,
     ),
 }
+
+
+def find_chip(platform: str, release: str = "") -> ChipTraits:
+    """The chip with this release of MicroPython, by default the newest."""
+    chip = replace(CHIPS[platform], release=release or NEWEST_RELEASE)
+    if _order_release(chip.release) <= _order_release(LAST_RELEASE_OF_OLD_NAMES):
+        return chip
+    return replace(
+        chip,
+        boot_imports=() if platform == "rp2" else chip.boot_imports,  # ports/rp2/modules/_boot.py
+        missing_errors=("ECONNREFUSED",),  # py/moderrno.c
+        positional_only={  # extmod/asyncio
+            "create_task": "coro",
+            "run": "coro",
+            "wait_for": "aw",
+            "wait_for_ms": "aw",
+            "start_server": "cb",
+            "Stream.read": "n",
+            "Stream.readexactly": "n",
+            "Stream.readinto": "buf",
+            "Stream.write": "buf",
+            "Stream.awrite": "buf",
+        },
+        has_task_queue=True,
+        can_free_bluetooth=platform == "esp32",
+    )
+
+
+def _order_release(release: str) -> tuple[int, ...]:
+    return tuple(map(int, release.split(".")))

@@ -12,33 +12,41 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-from ....config.campaign.under_test import is_index_url
+from ....config.campaign.under_test import NEWEST_RELEASE, is_index_url
 from ....errors import RigError
 from ....util.disk_cache import cache_folder
 from ....util.interpreter import require_interpreter
 
-# Module -> its version in MicroPython 1.29. First those of the stock images, then those that projects often install.
+# Module -> its version in MicroPython 1.30. First those of the stock images, then those that projects often install.
 VERSIONS = {
-    "umqtt.simple": "1.8.0",
+    "umqtt.simple": "1.8.1",
     "umqtt.robust": "1.0.3",
-    "ntptime": "0.2.0",
-    "aioble": "0.6.2",
+    "ntptime": "0.2.2",
+    "aioble": "0.6.3",
     "aioespnow": "0.1.0",
     "upysh": "0.6.1",
     "ssd1306": "0.1.0",
-    "sdcard": "0.2.0",
+    "sdcard": "0.2.1",
     "logging": "0.6.2",
     "hmac": "3.4.4",
     "datetime": "4.1.0",
 }
+# Those that differ in 1.29, which stand for all earlier releases. They raise other errors for a short answer.
+EARLIER_VERSIONS = {"umqtt.simple": "1.8.0", "ntptime": "0.2.0", "aioble": "0.6.2", "sdcard": "0.2.0"}
 INSTALL_TIMEOUT_S = 60.0
 OTHER_FOLDERS = {"unix-ffi", "tests", "examples"}  # of a checkout; they have modules of the same names
 
 
-def read_package(module: str, source: str = "") -> dict[str, bytes]:
+def find_version(module: str, release: str = "") -> str:
+    """The version that belongs to this release of MicroPython, by default the newest."""
+    is_earlier = release not in ("", NEWEST_RELEASE)
+    return EARLIER_VERSIONS.get(module, VERSIONS[module]) if is_earlier else VERSIONS[module]
+
+
+def read_package(module: str, source: str = "", release: str = "") -> dict[str, bytes]:
     """Returns a package's files by their paths below lib/. source: a folder, or the URL of an index for `mip`."""
     is_folder = bool(source) and not is_index_url(source)
-    folder = Path(source) if is_folder else _install_into_cache(module, source)
+    folder = Path(source) if is_folder else _install_into_cache(module, find_version(module, release), source)
     if files := _read_module(folder, module):
         return files
     raise RigError(f"the project imports {module}, which is not in {folder}")
@@ -55,8 +63,8 @@ def _read_module(folder: Path, module: str) -> dict[str, bytes]:
     return {}
 
 
-def _install_into_cache(module: str, index: str) -> Path:
-    package = f"{module}@{VERSIONS[module]}"
+def _install_into_cache(module: str, version: str, index: str) -> Path:
+    package = f"{module}@{version}"
     index_suffix = index and f"-{hashlib.sha256(index.rstrip('/').encode()).hexdigest()[:12]}"
     folder = cache_folder("micropython-lib") / (package + index_suffix)
     if folder.is_dir():
@@ -66,7 +74,7 @@ def _install_into_cache(module: str, index: str) -> Path:
     with tempfile.TemporaryDirectory(dir=folder.parent) as scratch:
         draft = Path(scratch, "lib")
         # Debian's build lacks the command `-m mip`, but has the module.
-        call = f"mip.install({module!r}, {index or None!r}, {str(draft)!r}, {VERSIONS[module]!r}, mpy=False)"
+        call = f"mip.install({module!r}, {index or None!r}, {str(draft)!r}, {version!r}, mpy=False)"
         try:
             command = [micropython, "-c", f"import mip; {call}"]
             result = subprocess.run(

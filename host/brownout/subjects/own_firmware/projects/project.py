@@ -95,6 +95,7 @@ class Project:
     left_out_note: str = ""
     name: str = ""  # of its folder, and of the file that starts it
     unfilled_files: list[str] = field(default_factory=list)  # settings that are only an example, or made up
+    release: str = ""  # of the MicroPython whose packages it gets; empty: the newest
 
     @property
     def source(self) -> str:
@@ -190,11 +191,11 @@ def find_start(path: Path) -> tuple[Path, str]:
     raise UsageError(f"{path} has {'more than one' if folders else 'no'} main.py, which a board needs to start{advice}")
 
 
-def load_project(path: Path, library_source: str = "") -> Project:
+def load_project(path: Path, library_source: str = "", release: str = "") -> Project:
     """Raises RigError if a package that it needs cannot be had."""
     root, entry = find_start(path)
     files = _LazyFiles(root)
-    project = Project(files, name=f"{root.resolve().name}/{entry}")
+    project = Project(files, name=f"{root.resolve().name}/{entry}", release=release)
     if entry:
         project.files["main.py"] = project.files[entry]
     elif root != path:
@@ -345,7 +346,7 @@ def _has_folder(project: Project, folder: str) -> bool:
 
 def _add_package(project: Project, module: str, source: str, *, is_optional: bool) -> None:
     try:
-        files = library.read_package(module, source)
+        files = library.read_package(module, source, project.release)
     except RigError as error:
         if not is_optional:
             raise
@@ -355,7 +356,8 @@ def _add_package(project: Project, module: str, source: str, *, is_optional: boo
     is_in_root = any(name.startswith(f"{module.partition('.')[0]}/") for name in project.files) and "." in module
     project.files.update({name if is_in_root else f"lib/{name}": data for name, data in files.items()})
     is_folder = source and not is_index_url(source)
-    project.notes.append(f"{module} is from {source if is_folder else f'micropython-lib, {library.VERSIONS[module]}'}")
+    origin = source if is_folder else f"micropython-lib, {library.find_version(module, project.release)}"
+    project.notes.append(f"{module} is from {origin}")
 
 
 def parse_source(source: bytes) -> ast.Module:

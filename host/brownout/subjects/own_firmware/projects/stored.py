@@ -48,7 +48,7 @@ class ProjectCopy:
         self._folders: dict[str, str] = {}  # program -> its folder in the archive
         for number, program in enumerate(under_test.stored_programs, 1):
             try:
-                project = load_project(Path(program), under_test.library)
+                project = load_project(Path(program), under_test.library, under_test.micropython)
             except (RigError, UsageError, OSError):
                 self.files.clear()
                 return

@@ -160,6 +160,10 @@ def _replace_modules():
     from . import clock, errors, interpreter, new_files, packing, polling, sockets, stack, system, system_os, threads
 
     asyncio.sleep, asyncio.sleep_ms = stack.check_before(asyncio.sleep), stack.check_before(asyncio.sleep_ms)
+    if settings["positional_only"] or settings["names_queue"]:
+        from . import tasks_by_release
+
+        tasks_by_release.adapt()
     _hide_built_in_btree()
     builtins.open = new_files.open_file
     sys.modules["errno"] = sys.modules["uerrno"] = errors

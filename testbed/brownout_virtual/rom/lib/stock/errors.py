@@ -4,12 +4,17 @@ import errno as host_errno
 
 from . import chip, stepped
 
+__name__ = "errno"  # as an AttributeError names it
 HOST_EISCONN = 106  # MicroPython has no name for it
+EBUSY, ECONNREFUSED = 16, 111  # the interpreter has only one of these, by its release
 errorcode = {}
 _numbers = {HOST_EISCONN: chip["error_numbers"].get("EISCONN", HOST_EISCONN)}  # Linux's -> the chip's
-for _number, _name in host_errno.errorcode.items():
-    _numbers[_number] = globals()[_name] = chip["error_numbers"].get(_name, _number)
-    errorcode[_numbers[_number]] = _name
+for _number, _name in list(host_errno.errorcode.items()) + [(EBUSY, "EBUSY"), (ECONNREFUSED, "ECONNREFUSED")]:
+    if _name in chip["missing_errors"]:
+        globals().pop(_name, None)
+    else:
+        _numbers[_number] = globals()[_name] = chip["error_numbers"].get(_name, _number)
+        errorcode[_numbers[_number]] = _name
 _PlainError = OSError
 
 
@@ -27,7 +32,8 @@ class OSError(_PlainError):
 def chip_error(host_number):
     """The exception that the chip raises where Linux has this error."""
     number = _numbers.get(host_number, host_number)
-    error = _PlainError(number) if number == host_number else OSError(number)
+    is_printed_alike = number == host_number and (number in errorcode) == (number in host_errno.errorcode)
+    error = _PlainError(number) if is_printed_alike else OSError(number)
     if stepped:
         stepped.caught_errors.note(error)
     return error

@@ -1,14 +1,13 @@
 """`os` as on a board: with `uname`, and without the host's commands, environment and files."""
 
-import sys
 from collections import namedtuple
 
 from vfs import VfsLfs2, mount  # noqa: F401 - the simulator replaces these
 
-from . import MACHINE, host_os, settings, stepped
+from . import MACHINE, chip, host_os, settings, stepped
 
 urandom = (stepped or host_os).urandom
-_RELEASE = "%d.%d.%d" % sys.implementation.version[:3]
+_RELEASE = chip["release"] + ".0"
 _Name = namedtuple("uname_result", "sysname nodename release version machine")
 
 
