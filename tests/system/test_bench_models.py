@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 from brownout import load_rig
-from brownout.config.rig.virtual_memory import MEMORY_MODELS
+from brownout.config.rig.virtual_memory import MEMORY_MODELS, PLAIN_ESP32_MODELS
 from cli_runner import run_brownout
 from namespace_bench import NamespaceBench
 
@@ -29,7 +29,9 @@ converge_within_s = 60.0
 """
 
 
-@pytest.mark.parametrize("model", MEMORY_MODELS)
+@pytest.mark.parametrize(
+    "model", [pytest.param(name, marks=[pytest.mark.long] * (name == "esp32-1.29")) for name in MEMORY_MODELS]
+)
 def test_board_reconnects_with_its_defaults(tmp_path, model):
     with NamespaceBench(tmp_path, {"east": ["b1", "b2"]}, bare=True, heap=model) as bench:
         home, gateway = bench.folder / "home", bench.description["gateways"]["east"]["address"]
@@ -39,7 +41,7 @@ def test_board_reconnects_with_its_defaults(tmp_path, model):
         for command in (f"rig new --bench --gateway root@{gateway} --wifi home --yes", "rig setup --install"):
             run_brownout(*command.split(), code=0, folder=home, HOME=str(home), BROWNOUT_WIFI_PASSWORD="secret")
         board = load_rig(str(home / "rig.toml")).board("b1")
-        assert (board.tls, board.psram) == (model != "esp32", model == "esp32-psram")
+        assert (board.tls, board.psram) == (model not in PLAIN_ESP32_MODELS, model == "esp32-psram")
         command = "run reconnect.toml --seed 1 --trust-switches --json"
         result = run_brownout(*command.split(), code=None, folder=home, HOME=str(home))
     # A busy machine can leave another check without enough evidence.

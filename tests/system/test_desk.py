@@ -88,11 +88,9 @@ def test_rig_new_flash_and_run_give_verdict(tmp_path: Path, monkeypatch: pytest.
         assert (tmp_path / "rig.toml").stat().st_mode & 0o777 == 0o600
         flash_result = run_brownout(tmp_path, "flash", "--rig", "rig.toml", "--json")
         assert [bool(board["written"]) for board in json.loads(flash_result.stdout)] == [True] * 3
-        # These boards have no room to record their inputs beside full stores, which this short run does not reach.
-        assert rig_text.count("flight = false") == 3
-        (tmp_path / "rig.toml").write_text(rig_text.replace("flight = false", "flight = true"))
+        assert all(board["spare_bytes"] >= 4096 for board in json.loads(flash_result.stdout))
         campaign_text = SHORT_CAMPAIGN.replace("voters = 3", "voters = 5")
-        assert run_and_collect_proven_kinds(tmp_path, 2, campaign_text, "--force") == {"reset", "split"}
+        assert run_and_collect_proven_kinds(tmp_path, 2, campaign_text) == {"reset", "split"}
     (folder,) = (tmp_path / "runs").iterdir()
     manifest_and_plan_text = (folder / "manifest.json").read_text() + (folder / "plan.json").read_text()
     assert '"password"' not in manifest_and_plan_text
@@ -246,7 +244,7 @@ def test_jig_resets_boards_without_outlets_in_a_run(tmp_path: Path, b1_outlet: s
 @pytest.mark.long
 def test_bound_for_which_the_boards_have_no_room_needs_force(tmp_path: Path) -> None:
     (tmp_path / "c.toml").write_text('[campaign]\nname = "c"\nduration_s = 1\nvoters = 3\n[bounds]\npool = 64\n')
-    with start_lab(tmp_path / "boards", "b1", "b2", "b3", heap="esp32") as lab:
+    with start_lab(tmp_path / "boards", "b1", "b2", "b3", heap="esp32-1.29") as lab:
         run_brownout(tmp_path, "rig", "new", "--port", str(Path(lab.serial_port("b1")).parent))
         stderr = run_brownout(tmp_path, "run", "c.toml", "--rig", "rig.toml", code=4).stderr
         assert "it sets `pool` to 64" in stderr and "--force" in stderr

@@ -113,7 +113,7 @@ def read_memory_module() -> str:
 
 
 def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
-    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+    with start_lab(tmp_path / "lab", "b1", heap="esp32-1.29") as lab:
         lines = exec_on_board(lab, GROW_HEAP_SCRIPT).split("\n")
     assert [line.strip() for line in lines if line.strip()] == [
         "96 True socket",
@@ -124,7 +124,7 @@ def test_sockets_fail_while_python_has_memory(tmp_path: Path) -> None:
 
 
 def test_growing_heap_takes_one_memory_chunk(tmp_path: Path) -> None:
-    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+    with start_lab(tmp_path / "lab", "b1", heap="esp32-1.29") as lab:
         output = exec_on_board(lab, read_memory_module() + DIVIDED_MEMORY_SCRIPT)
     initial_kib, divided_kib, grown_kib = (int(token) * 0.7 / 1024 for token in output.split())
     assert initial_kib > 39 and divided_kib > initial_kib - 3, "the sockets take little"
@@ -132,7 +132,7 @@ def test_growing_heap_takes_one_memory_chunk(tmp_path: Path) -> None:
 
 
 def test_boot_takes_the_pieces_that_it_needs_and_that_wifi_can_spare(tmp_path: Path) -> None:
-    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+    with start_lab(tmp_path / "lab", "b1", heap="esp32-1.29") as lab:
         output = exec_on_board(lab, read_memory_module() + TAKE_PIECES_SCRIPT)
     usual_segments, taken_bytes, fewer_segments, pin_count, tenths_left = map(int, output.split())
     assert (usual_segments, taken_bytes) == (4, 0)
@@ -141,7 +141,7 @@ def test_boot_takes_the_pieces_that_it_needs_and_that_wifi_can_spare(tmp_path: P
 
 def test_piece_that_the_heap_takes_by_itself_gets_a_pin(tmp_path: Path) -> None:
     """On a virtual board the areas have no true bounds, so only a chip shows that the pin lies in the new one."""
-    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+    with start_lab(tmp_path / "lab", "b1", heap="esp32-1.29") as lab:
         output = exec_on_board(lab, read_memory_module() + PIN_NEW_PIECE_SCRIPT)
     count_before, pin_count, taken_bytes, count_later = map(int, output.split())
     assert count_before == 0 and pin_count == count_later == 1
@@ -151,7 +151,7 @@ def test_piece_that_the_heap_takes_by_itself_gets_a_pin(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_flasher_measures_memory_without_the_last_program(tmp_path: Path) -> None:
     """That program has grown the heap, and leaves its sockets open."""
-    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+    with start_lab(tmp_path / "lab", "b1", heap="esp32-1.29") as lab:
         exec_on_board(lab, read_memory_module() + DIVIDED_MEMORY_SCRIPT + "held = socket.socket()")
         target = make_flash_target(lab, build_firmware(MODEL))
         flash_single_board(target, reset=False, need_kib=required_heap_kib)
@@ -161,7 +161,7 @@ def test_flasher_measures_memory_without_the_last_program(tmp_path: Path) -> Non
 @pytest.mark.parametrize(("needed_kib", "has_line_numbers"), [(100, True), (112, False)])
 def test_only_a_tight_board_gets_no_line_numbers(tmp_path: Path, needed_kib: int, has_line_numbers: bool) -> None:
     firmware = build_firmware(MODEL)
-    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+    with start_lab(tmp_path / "lab", "b1", heap="esp32-1.29") as lab:
         result = flash_single_board(
             make_flash_target(lab, firmware, flight=1),
             reset=False,
@@ -178,7 +178,7 @@ def test_only_a_tight_board_gets_no_line_numbers(tmp_path: Path, needed_kib: int
 def rig_file(tmp_path: Path) -> Path:
     text = (resources.rigs_directory() / "virtual.toml").read_text(encoding="utf-8")
     assert text.count('heap = "224k"') == 1
-    (tmp_path / "rig.toml").write_text(text.replace('heap = "224k"', 'heap = "esp32"'), encoding="utf-8")
+    (tmp_path / "rig.toml").write_text(text.replace('heap = "224k"', 'heap = "esp32-1.29"'), encoding="utf-8")
     return tmp_path / "rig.toml"
 
 
@@ -282,10 +282,47 @@ def test_boards_survive_twenty_restarts_under_load(rig_file: Path, capsys: pytes
 @pytest.mark.long
 def test_kept_lab_with_this_memory_needs_no_force(tmp_path: Path) -> None:
     session = CliSession(tmp_path)
-    session.run_json("lab", "up", "--boards", "3", "--heap", "esp32")
+    session.run_json("lab", "up", "--boards", "3", "--heap", "esp32-1.29")
     try:
         (tmp_path / "short.toml").write_text('[campaign]\nname = "short"\nduration_s = 2.0\nvoters = 3\n')
         output = session.run("run", "short.toml", "--rig", "lab", "--json", code=None).stdout
     finally:
         session.run("lab", "down")
     assert "--force" not in "".join(json.loads(output).get("notes", ()))
+
+
+BLUETOOTH_SCRIPT = """
+def count_regions():
+    return len(esp32.idf_heap_info(esp32.HEAP_DATA))
+class Shell:
+    guard = journal = mqtt = config = between_messages = None
+    working_bytes = 1000000
+shell = Shell()
+shell.guard = shell.journal = shell.mqtt = shell.config = shell
+prepare(%r)
+prepare(%r)
+print(count_regions(), len(separators or ()))
+held = [bytearray(1024) for _ in range(90)]
+start(shell)
+print(count_regions(), free() * 7 // 10240, _largest_free_block() * 7 // 10240)
+"""
+
+
+@pytest.mark.parametrize(
+    ("document", "region_counts", "least_free_kib", "least_block_kib"),
+    [
+        ({"mqtt": {"tls": None}}, (4, 4), 22, 4),
+        ({"mqtt": {"tls": {}}}, (1, 4), 22 + 25, 17),
+        ({"mqtt": {"tls": None}, "keeps_ble": 1}, (1, 1), 22, 4),
+    ],
+    ids=["plain", "tls", "kept"],
+)
+def test_bluetooth_memory_is_freed_after_the_division(
+    tmp_path: Path, document: dict[str, Any], region_counts: tuple[int, int], least_free_kib: int, least_block_kib: int
+) -> None:
+    """The heap then takes all that it may, and the system must still have its share."""
+    with start_lab(tmp_path / "lab", "b1", heap="esp32") as lab:
+        output = exec_on_board(lab, read_memory_module() + BLUETOOTH_SCRIPT % (document, document))
+    first_count, separator_count, last_count, free_kib, block_kib = map(int, output.split())
+    assert (first_count, last_count) == region_counts and separator_count == 6
+    assert free_kib >= least_free_kib and block_kib >= least_block_kib

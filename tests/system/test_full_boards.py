@@ -76,7 +76,7 @@ def assert_acknowledged_writes_are_read(operations):
 # CI fills the model with the least memory once. test_bench_models.py has a short case for each model.
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 25))])
 @pytest.mark.parametrize(
-    "model", [pytest.param(model, marks=() if model == "esp32" else pytest.mark.long) for model in MEMORY_MODELS]
+    "model", [pytest.param(model, marks=() if model == "esp32-1.29" else pytest.mark.long) for model in MEMORY_MODELS]
 )
 def test_full_boards_keep_their_memory_and_their_writes(model, seed, tmp_path):
     rig_text = (resources.rigs_directory() / "virtual.toml").read_text(encoding="utf-8")

@@ -10,6 +10,10 @@ first block, and returns it with the object in it (`last_used_block == 0` in py/
 two blocks or more that are never freed. The pieces that the worst case needs are taken and pinned during the boot. The
 heap cannot be kept from taking another, so each tick looks for one, and tries to pin it until that has succeeded.
 
+From MicroPython 1.30 on, the original ESP32 can add Bluetooth's memory to the system's: one region of 25 KB and two of
+6. That comes after the division, since the sockets that should lie between the pieces would land in the small regions.
+The heap may take the large one as its third area. TLS needs that one itself, so it is then freed after the boot.
+
 A board with PSRAM needs none of this, except for one pin in each area. The event loop uses start(), after_tick(),
 GC_THRESHOLD, MemoryGuard and the measurements.
 """
@@ -38,6 +42,7 @@ _PIECE_BYTES = const(6912)  # holds four packets, and exceeds the minimum stack 
 _MAX_PIECES = const(6)
 # What the system needs from the end of the boot on: 6 KB to join and connect, 13.5 for the above, and 3 for gaps.
 _MIN_SYSTEM_BYTES = 22 * 1024 * (10 if sys.maxsize >> 31 else 7) // 7  # a virtual board has more of everything
+_BESIDE_TLS_BYTES = 10 * 1024 * (10 if sys.maxsize >> 31 else 7) // 7  # what TLS leaves of Bluetooth's memory
 _BLOCK_BYTES = 32 if sys.maxsize >> 31 else 16  # the heap's unit of allocation
 _PIN_INTERVAL_BLOCKS = const(256)  # a piece has more blocks than this
 _PIECE_SPAN_BYTES = 7680 * (10 if sys.maxsize >> 31 else 7) // 7  # no piece is larger
@@ -55,6 +60,7 @@ _MESSAGE_OVERHEAD_BYTES = const(48)  # the heap that a waiting message takes bey
 _MAX_BACKLOG_MS = const(100)  # how long it may send a backlog of events before it takes the next step
 
 separators = None  # what divide() returned
+_is_release_pending = False  # Bluetooth's memory is kept for TLS
 _pins = []
 _pinned_heap_bytes = 0  # the size of the heap when all of it was last pinned
 _bookmark = None  # the block that was then the heap's last free one; what follows it is new
@@ -200,7 +206,8 @@ def take_pieces(needed_bytes):
         _system_bytes = free()
         return MAX_SEGMENTS
     fillers = []
-    while separators and free_bytes < needed_bytes and free() - _largest_free_block() >= _MIN_SYSTEM_BYTES:
+    kept_bytes = _MIN_SYSTEM_BYTES - (_BESIDE_TLS_BYTES if _is_release_pending else 0)
+    while separators and free_bytes < needed_bytes and free() - _largest_free_block() >= kept_bytes:
         heap_bytes = _pinned_heap_bytes
         while heap_bytes < _pinned_heap_bytes + _MAX_PACKET_BYTES:
             fillers.append([None] * 900)
@@ -213,16 +220,32 @@ def take_pieces(needed_bytes):
         free_bytes += heap_bytes - _pinned_heap_bytes
         _pinned_heap_bytes = heap_bytes
     _bookmark = _walk_free_blocks(_true_heap_bytes())[0]
-    return MAX_SEGMENTS if free() >= _MIN_SYSTEM_BYTES + _PIECE_BYTES else _FEWER_SEGMENTS
+    return MAX_SEGMENTS if free() >= kept_bytes + _PIECE_BYTES else _FEWER_SEGMENTS
 
 
 @boot_only
 def prepare(document):
-    """Divides the memory of a board with MQTT, once. With TLS the guard does that later, when it has connected."""
-    global separators
+    """Divides the memory of a board with MQTT, once, and frees Bluetooth's.
+
+    If TLS cannot have Bluetooth's memory, the guard divides later, when it has connected.
+    """
+    global separators, _is_release_pending
     mqtt = document.get("mqtt")
-    if mqtt and mqtt.get("tls") is None and separators is None and not HAS_PSRAM:
-        separators = divide()
+    can_release = hasattr(esp32, "bt_controller_mem_release") and not document.get("keeps_ble")
+    if mqtt and not HAS_PSRAM:
+        has_tls = mqtt.get("tls") is not None
+        _is_release_pending = can_release and has_tls
+        if separators is None and (can_release or not has_tls):
+            separators = divide()
+    if can_release and not _is_release_pending:
+        _release_ble_memory()
+
+
+def _release_ble_memory():
+    try:  # noqa: SIM105 - MicroPython has no contextlib
+        esp32.bt_controller_mem_release()  # type: ignore[attr-defined,unused-ignore]  # from MicroPython 1.30 on
+    except OSError:  # it has been free since before a soft reset
+        pass
 
 
 def divide():
@@ -265,6 +288,9 @@ def start(shell):
     if shell.guard is not None:
         shell.journal.before_get = shell.between_messages
         shell.mqtt.max_segments = max_segments
+    if _is_release_pending:
+        _release_ble_memory()
+    boot_only(_release_ble_memory)
     boot_only(start)
     boot_only(take_pieces)
     if shell.guard is None or separators is not None:  # TLS divides the memory later

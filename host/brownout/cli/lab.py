@@ -56,7 +56,8 @@ def lab() -> None:
     show_default=True,
     help="The size of each board's MicroPython heap, from 64k to 256m (KiB and MiB). Virtual boards are 64-bit, so a "
     "program needs more heap on them than on a 32-bit chip, where the built-in firmware takes about 70 % as much. "
-    "The values `esp32`, `esp32-psram`, `pico-w` and `pico-2-w` imitate the memory of that board. "
+    "The values `esp32`, `esp32-psram`, `pico-w` and `pico-2-w` imitate the memory of that board; `esp32` has "
+    "that of MicroPython 1.30, and `esp32-1.29` the smaller one before it. "
     "With --bench the default is 320k, and with --bare `esp32`.",
 )
 @click.option(

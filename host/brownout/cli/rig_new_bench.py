@@ -44,8 +44,7 @@ def choose_connections(
     for number, identity in enumerate(identities, 1):
         is_serial = identity.model and not is_networked(identity, wifi)
         mesh = "serial" if is_serial else "mqtt"
-        records_inputs = not identity.has_esp32_memory
-        board = BoardSpec(f"b{number}", identity.model, identity.port, mesh=mesh, flight=records_inputs)
+        board = BoardSpec(f"b{number}", identity.model, identity.port, mesh=mesh)
         boards.append(replace(board, psram=identity.has_psram))
         if not is_serial and not identity.has_room_for_tls:
             small_boards.append(boards[-1])

@@ -28,6 +28,7 @@ from ..config.rig.ledger import format_set_aside_advice, read_set_aside_boards
 from ..config.rig.usb_ports import find_usb_port_kind
 from ..contracts import Progress, Support, quiet
 from ..errors import HealError, RigError, UsageError
+from ..hardware.flashing.board_heap import KEEPS_BLUETOOTH_KEY
 from ..hardware.flashing.build import Firmware, build_firmware
 from ..hardware.flashing.flash import flash_boards, raise_if_flash_failed, restore_boards
 from ..hardware.flashing.heap_needs import required_heap_kib
@@ -236,16 +237,18 @@ class OpenRig:
         firmware_by_model = {
             name: build_firmware(model, firmware, custom_protocols, protocols) for name, model in models.items()
         }
+        uses_bluetooth = any(built.uses_bluetooth for built in firmware_by_model.values())
         return [
             FlashTarget(
                 board=board.name,
                 port=self.endpoints[board.name].serial_port,
                 model=self._model_at_its_port(models[board.model], board.name),
                 firmware=self._firmware_with_extra_files(firmware_by_model[board.model], board.name),
-                config=config_for_board(board),
+                config=config_for_board(board) | ({KEEPS_BLUETOOTH_KEY: 1} if uses_bluetooth else {}),
                 no_prompt_advice=format_install_advice(models[board.model], board.name, self._local_port(board.name)),
                 is_remote=not self._local_port(board.name),
                 is_forced=self.rig.is_forced,
+                is_recorder_optional=not self.rig.boards or self.rig.board(board.name).flight is None,
             )
             for board in boards
         ]

@@ -257,7 +257,7 @@ class Testbed(WatchedRig):
         if self.network is not None:
             extra_keys |= self.network.board_config(board.name, {other.name: other.board for other in self.boards})
         if self.recording_writer is not None:
-            extra_keys["flight"] = int(self.rig.is_recording(board.name))
+            extra_keys.setdefault("flight", int(self.rig.is_recording(board.name)))  # its memory may have decided
         config = self.board_config(board, self.roster(), cluster=self.cluster, **extra_keys)
         if self.sites is not None and board.mesh == "mqtt":
             route_names = self.sites.route_names(board.name)

@@ -99,8 +99,6 @@ def write_rig(bench: BenchComponents) -> None:
             lines += _toml_table_lines("[[board]]", **board_keys, model="raspberry-pi")
             lines += _toml_table_lines("[board.ssh]", **ssh_settings(name, node.address))
         else:
-            if bench.settings.memory.is_plain_esp32:  # like a real one, it has no room for the recorder
-                board_keys["flight"] = False
             cable_keys = {"gateway": node.gateway, "device": node.device, "port": bench.serial_port_path(name)}
             radio_keys = {"access_point": node.gateway, "station": node.station}
             lines += _toml_table_lines("[[board]]", **board_keys, model="virtual", **cable_keys, **radio_keys)

@@ -5,9 +5,10 @@ system's largest free block, whichever is smaller, and empty areas are returned 
 growth takes all that is left: from then on sockets get no memory, although `gc.mem_free()` counts the system's memory
 as free. Here both lie in the interpreter's heap, in a row; `grow_heap_if_full` moves the boundary. Sizes are those of
 a chip with its radio on, scaled for 64-bit words. Firmware sees this module as `esp32`; it also provides `network`, and
-replaces `gc`, `socket` and `_thread`. One region stands for all of the chip's regions and its PSRAM. Each written TCP
-segment holds memory until it is acknowledged, and each received packet until it is read; `silence` stops both from
-arriving. Must not fail where a real chip would not.
+replaces `gc`, `socket` and `_thread`. One region stands for all of the chip's regions and its PSRAM. With the memory of
+MicroPython 1.30, the tables are larger, and Bluetooth can give up three more regions. Each written TCP segment holds
+memory until it is acknowledged, and each received packet until it is read; `silence` stops both from arriving. Must not
+fail where a real chip would not.
 """
 
 import gc
@@ -33,7 +34,7 @@ _POLL_BYTES = _KIB // 2  # needed to poll a socket
 _MESSAGE_BYTES = 200  # bytes per message; each arrives in its own packet
 _MESSAGE_MS = 4  # time that a chip takes per message
 _MAX_SOCKETS = 10  # lwIP's limit
-_GC_TABLE_RATIO = 43  # Python uses one in this many bytes of an area for its tables
+_BLUETOOTH_SIZES = (25088, 6304, 5808)  # on the chip, as in the flasher's board_heap.py
 _REQUEST_BYTES = 2 * _KIB  # a block that firmware allocates repeatedly, such as received data or a list of events
 _SPARE_BYTES = 2 * _KIB  # an area must be this much larger than the request
 _PROBE_INTERVAL = 8  # a _REQUEST_BYTES allocation is tried only once in this many calls, since it creates garbage
@@ -47,6 +48,8 @@ _heap_bytes = _INITIAL_HEAP_BYTES  # of Python's heap
 _heap_end = _interpreter_end = 0  # end addresses of Python's heap and of the interpreter's heap
 _rom_bytes = 0  # bytes of the interpreter's heap that the boot ROM uses
 _gc_threshold_bytes = _SYSTEM_BYTES  # the firmware's gc.threshold: bytes allocated between two collections
+_table_ratio = 43  # Python uses one in this many bytes of an area for its tables
+_released_regions = []  # (start, size) of those that Bluetooth has given up
 _call_count = 0
 _open_socket_count = 0
 _silence_interval = (0, 0)  # ticks_ms at which the link goes silent, and for how long
@@ -94,7 +97,7 @@ def _can_allocate(size):
 
 
 def _heap_free_bytes():
-    return _heap_bytes - _heap_bytes // _GC_TABLE_RATIO - GcModule.mem_alloc()
+    return _heap_bytes - _heap_bytes // _table_ratio - GcModule.mem_alloc()
 
 
 def _is_heap_full():
@@ -141,14 +144,32 @@ def grow_heap_if_full(force_collect=False):
             return
         _heap_areas.append((system_allocate(size), _heap_end))
         _heap_bytes += size
-        _heap_end += size - size // _GC_TABLE_RATIO
+        _heap_end += size - size // _table_ratio
     _update_gc_threshold()
 
 
 def idf_heap_info(_capabilities):
     """(size, free, largest free block, minimum ever free) of each region."""
     grow_heap_if_full(_system_bytes == _SYSTEM_BYTES)  # with PSRAM, a collection at each call would take too long
-    return [(_system_bytes, _system_free_bytes(), _largest_free_block(), _min_free_bytes)]
+    regions = []
+    for region_start, region_bytes in [(0, _system_bytes)] + _released_regions:
+        sizes = [size for start, size in _free_blocks if 0 <= start - region_start < region_bytes]
+        # Only the sum of the minimums is known, so the first region has it all.
+        regions.append((region_bytes, sum(sizes), max(sizes or (0,)), 0 if regions else _min_free_bytes))
+    return regions
+
+
+def _release_bluetooth():
+    global _min_free_bytes
+    if _released_regions:
+        raise OSError(-259, "ESP_ERR_INVALID_STATE")
+    start = _system_bytes
+    for chip_bytes in _BLUETOOTH_SIZES:
+        region = (start + 1, chip_bytes * _KIB // 1024)  # it does not touch the one before
+        start = sum(region)
+        _released_regions.append(region)
+        system_release(region)
+        _min_free_bytes += region[1]
 
 
 def soft_reset():
@@ -157,7 +178,7 @@ def soft_reset():
     if _heap_areas:
         _heap_end = _heap_areas[0][1]
     _heap_areas.clear()
-    _free_blocks[:] = [(0, _system_bytes)]
+    _free_blocks[:] = [(0, _system_bytes)] + _released_regions
     _heap_bytes, _open_socket_count = _INITIAL_HEAP_BYTES, 0
 
 
@@ -329,26 +350,32 @@ class GcModule:
         collect()
 
 
-def start(psram_bytes=0):
+def start(psram_bytes, minor_release):
     """Fills the interpreter's heap, except for the amount that Python and the system have on a real chip."""
-    global _rom_bytes, _filler, _heap_end, _interpreter_end, _system_bytes, _min_free_bytes
+    global _rom_bytes, _filler, _heap_end, _interpreter_end, _system_bytes, _min_free_bytes, _table_ratio
     _system_bytes = _min_free_bytes = _SYSTEM_BYTES + psram_bytes
     _free_blocks[:] = [(0, _system_bytes)]
+    growth_bytes = _system_bytes
+    globals()["imitated_release"] = (1, minor_release)
+    if minor_release >= 30:
+        globals()["bt_controller_mem_release"] = _release_bluetooth
+        growth_bytes += sum(_BLUETOOTH_SIZES) * _KIB // 1024
+        _table_ratio = 33
     sys.modules["socket"] = SocketModule
     sys.modules["gc"] = GcModule
     sys.modules["network"] = NetworkModule
     sys.modules["_thread"] = ThreadModule
     gc.collect()
-    initial_bytes = _INITIAL_HEAP_BYTES - _INITIAL_HEAP_BYTES // _GC_TABLE_RATIO
+    initial_bytes = _INITIAL_HEAP_BYTES - _INITIAL_HEAP_BYTES // _table_ratio
     size = gc.mem_free()
     while not _heap_end:  # find the last free block, after the ROM's objects
         try:
-            heap_start = addressof(bytearray(size)) + size - initial_bytes - _system_bytes
-            _heap_end, _interpreter_end = heap_start + initial_bytes, heap_start + initial_bytes + _system_bytes
+            heap_start = addressof(bytearray(size)) + size - initial_bytes - growth_bytes
+            _heap_end, _interpreter_end = heap_start + initial_bytes, heap_start + initial_bytes + growth_bytes
         except MemoryError:
             size -= _KIB
     gc.collect()
-    _filler = bytearray(size - initial_bytes - _system_bytes)
+    _filler = bytearray(size - initial_bytes - growth_bytes)
     for size in (1024, 128, 1):  # fill the gaps between the ROM's objects
         while True:
             block = bytearray(size)

@@ -305,7 +305,7 @@ def start(argv):
     """Parses the supervisor's arguments, mounts the flash, becomes `brownout_rom`, and drops boot-only code."""
     global flash, power, heap_limit, reset_cause, esp32
     numbers, reset_cause = argv[1:]  # each argument stays on the heap forever, so all numbers share one
-    file, control, pipe, blocks, journal_blocks, real_timings, heap_limit, slow_us, psram_bytes, is_pico = [
+    file, control, pipe, blocks, journal_blocks, real_timings, heap_limit, slow_us, psram_bytes, is_pico, minor = [
         int(number) for number in numbers.split(",")
     ]
     power = open(pipe, "wb")
@@ -329,7 +329,7 @@ def start(argv):
     for name in ("mount", "start", "Flash", "Region", "_slow_down"):
         del globals()[name]
     if not heap_limit:
-        esp32.start(psram_bytes)
+        esp32.start(psram_bytes, minor)
     if is_pico:
         pico_heap.start(heap_limit)
     power.write(b"ready\n")

@@ -159,9 +159,11 @@ def test_campaign_list_tells_what_a_rig_lacks(tmp_path):
         "without the unplug at 10 s",
     ]
     assert campaigns["torn-write"]["lacks"] == ["the fault cut_mid_write"]
-    assert campaigns["byzantine"]["lacks"] == ["more memory than a stock ESP32 has on Wi-Fi"]
+    assert "needs MicroPython 1.30" in campaigns["byzantine"]["changes"][-1]
     write_rig(tmp_path, tls=True)
-    assert list_campaigns(tmp_path)["split-brain"]["lacks"] == ["more memory than a stock ESP32 has with TLS"]
+    campaigns = list_campaigns(tmp_path)
+    assert "needs MicroPython 1.30" in campaigns["split-brain"]["changes"][-1]
+    assert campaigns["byzantine"]["lacks"] == ["more memory than a stock ESP32 has with TLS"]
 
 
 def test_wifi_board_without_network_is_pointed_out(tmp_path):

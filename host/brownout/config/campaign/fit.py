@@ -18,6 +18,7 @@ from ...protocols.registry import single_board_config
 from ..faults import kinds
 from ..rig.file import Rig
 from ..rig.ledger import read_set_aside_boards
+from ..rig.virtual_memory import PLAIN_ESP32_MODELS
 from ..rig.wired import needs_outlet
 from .board_settings import TIMING_KEYS
 from .field_failures import CHURN_KEYS
@@ -101,7 +102,8 @@ def _fit_load_to_boards(campaign: Campaign, rig: Rig, notes: list[str]) -> Campa
     """
     if campaign.workload.spare_clients != WorkloadPlan.spare_clients or not PlanPart.of(campaign.subject).is_flashed:
         return campaign
-    platforms = {model.platform for model in rig.board_models} | {rig.place.heap}
+    platforms = {model.platform for model in rig.board_models}
+    platforms |= {"esp32"} if rig.place.heap in PLAIN_ESP32_MODELS else set()
     if rig.boards and all(board.psram for board in rig.boards):
         platforms.discard("esp32")
     platforms |= {"esp32" for board in rig.boards if not board.tls}  # the mock's boards have as little memory

@@ -56,7 +56,7 @@ COMPUTER_CONSOLE_PATH = "board/run/console"
 DEAD_PEER_TIMEOUT_S = 2.5  # a computer that loses power does not close its connections
 # the chip whose clock a rig file may set; CLOCK_RANGE_MHZ is the range in its data sheet
 ADJUSTABLE_CLOCK_CHIP = "rp2040"
-SMALL_HEAP_PLATFORM = "esp32"  # the platform with no heap to spare, where the flight recorder is off by default
+SMALL_HEAP_PLATFORM = "esp32"  # the platform with no heap to spare
 # Its `fetch_bytes` over Wi-Fi: about three decisions. With eight, a step takes half a second and 5 KB of heap.
 SMALL_HEAP_FETCH_BYTES = 96
 CLOCK_RANGE_MHZ = (48, 200)
@@ -153,7 +153,7 @@ class BoardSpec:
     tags: tuple[str, ...] = ()  # the user's own tags; tags.py adds the others
     unique_id: str = ""  # machine.unique_id() in hex; finds a board whose cable was moved
     clock_mhz: int = 0  # the processor clock; 0 keeps MicroPython's default
-    flight: bool = True  # whether it records its inputs for replay
+    flight: bool | None = None  # whether it records its inputs for replay; None: unless it is an ESP32 without room
     baud_rate: int = 0  # of the console, if it keeps its own firmware; 0 uses its model's rate
     overrides: BoardOverrides = BoardOverrides()  # noqa: RUF009 - it is frozen
     psram: bool = False  # an ESP32 that has megabytes of memory
@@ -245,8 +245,8 @@ BOARD_KEYS = TableKeys(RIG_FILE, "[[board]]", "One real board. Repeat the table 
         "the [processor clock of a Pico or Pico W](../guides/boards.md#overclocking-a-pico), if the chip can generate"
         " it exactly", None),
     "flight": Key(BOOLEAN,
-        "whether the board records its inputs for `brownout replay`, which takes 5 KiB of heap. True by default, except"
-        " on an ESP32 without `psram`", None),
+        "whether the board records its inputs for `brownout replay`, which takes 5 KiB of heap. By default it does,"
+        " but an ESP32 without PSRAM only if MicroPython 1.30 leaves it room", None),
     "psram": Key(BOOLEAN, "whether an ESP32's MicroPython uses PSRAM", False),
     "baud_rate": Key(integer_in(300, 10_000_000),
         "the console speed of your own firmware; by default 115200", None, "bit/s"),
@@ -369,8 +369,7 @@ def _read_board(
     table: TomlTable, document: TomlTable, gateways: Sequence[str], computer: GatewaySpec | None
 ) -> BoardSpec:
     model, overrides = BOARD_KEYS.get(table, "model"), read_board_overrides(table)
-    has_room = BOARD_KEYS.get(table, "psram") or load_board_model(model).platform != SMALL_HEAP_PLATFORM
-    keys = BOARD_KEYS.with_defaults(flight=has_room)
+    keys = BOARD_KEYS
     if computer:
         keys = keys.with_defaults(port=f"{computer.tools}/{COMPUTER_CONSOLE_PATH}", gateway=computer.name)
     values = keys.read(

@@ -22,7 +22,7 @@ from ...util.plurals import format_count
 from ...util.toml_keys import BOOLEAN, IDENTIFIER, RIG_FILE, Key, TableKeys, one_of, text_up_to
 from ...util.toml_reader import TomlTable, spelling_hint
 from ..faults.kinds import KINDS
-from .boards import SMALL_HEAP_PLATFORM, BoardModel, BoardSpec, GatewaySpec, load_board_model
+from .boards import BoardModel, BoardSpec, GatewaySpec, load_board_model
 from .ledger import SafetySpec, read_set_aside_boards
 from .lock import BoardUse
 from .sim_timing import SimSettings
@@ -245,10 +245,8 @@ class Rig:
         return replace(self, place=replace(place, **changes))
 
     def is_recording(self, board: str) -> bool:
-        """Whether a board records its inputs for replay. One with a stock ESP32's memory has no room for that."""
-        if self.boards:
-            return self.board(board).flight
-        return self.place.heap != SMALL_HEAP_PLATFORM
+        """Whether a board records its inputs for replay, unless the flasher finds no room for that."""
+        return not self.boards or self.board(board).flight is not False
 
     def board(self, name: str) -> BoardSpec:
         for board in self.boards:

@@ -127,10 +127,10 @@ def read_recording(folder: Path, program_folder: Path | None = None) -> Recordin
     }
     if not boards:
         raise UsageError(
-            f"{folder}: none of its boards made a recording, which needs `flight = true` in the rig file. On an ESP32"
-            " without PSRAM, that leaves too little heap for the default protocols: run a short campaign with --force,"
-            " or fewer protocols, or use a board with PSRAM. Or run the campaign, or the file that `brownout shrink`"
-            " makes of this run, with --rig sim, and replay that"
+            f"{folder}: none of its boards made a recording, because the rig file says so or memory was short. An"
+            " ESP32 without PSRAM has room for it from MicroPython 1.30 on, without TLS. With less, set `flight = true`"
+            " and run a short campaign with --force, or fewer protocols. Or run the campaign, or the file that"
+            " `brownout shrink` makes of this run, with --rig sim, and replay that"
         )
     pieces = RecordedPieces(boards.values())
     tap_errors: list[str] = []

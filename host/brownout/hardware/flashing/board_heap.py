@@ -33,6 +33,10 @@ INLINING_FRACTION = 0.055  # the share that such a board also saves by inlining,
 # the share of the 54 KiB saved by freezing that modules in ROMFS still need: a Pico gains 21 KiB
 ROMFS_HEAP_FRACTION = 0.6
 HEAP_TABLES_FRACTION = 3 / 128  # the share of each heap area that MicroPython's own tables take
+LARGER_TABLES_RELEASE = (1, 30)  # it has one more table (py/gc.c)
+LARGER_TABLES_FRACTION = 16 / 528
+KEEPS_BLUETOOTH_KEY = "keeps_ble"  # in config.json: the firmware must not free Bluetooth's memory
+BESIDE_TLS_KIB = 10  # the part of Bluetooth's memory that the firmware counts on beside TLS (ports/esp_memory.py)
 MIN_PSRAM_BYTES = 1024 * 1024  # no chip has so much memory without PSRAM; as in ports/esp_memory.py
 # How the firmware divides an ESP32's system memory (ports/esp_memory.py). Each piece was the stack of a thread.
 PIECE_COUNT = 6
@@ -54,12 +58,16 @@ class BoardHeap:
     system_regions: on an ESP32, (free bytes, largest block) for each region of system memory, which Wi-Fi, sockets and
         the growing heap share.
     uses_romfs: whether the board's modules run from ROMFS.
+    released_regions: like system_regions, for those that Bluetooth has given up. They come after the division.
+    release: its MicroPython's major and minor number.
     """
 
     size_bytes: int
     word_bits: int
     system_regions: tuple[tuple[int, int], ...] = ()
     uses_romfs: bool = False
+    released_regions: tuple[tuple[int, int], ...] = ()
+    release: tuple[int, ...] = ()
 
     @property
     def size_kib(self) -> int:
@@ -68,6 +76,14 @@ class BoardHeap:
     @property
     def has_psram(self) -> bool:
         return any(block > MIN_PSRAM_BYTES for _free, block in self.system_regions)
+
+    @property
+    def is_plain_esp32(self) -> bool:
+        return bool(self.system_regions) and not self.has_psram
+
+    @property
+    def released_bytes(self) -> int:
+        return sum(free for free, _block in self.released_regions)
 
     def scale_to_word_size(self, kib: int) -> int:
         """Scales a requirement in KiB from a 32-bit board to this board's word size."""
@@ -92,17 +108,18 @@ class BoardHeap:
         A full heap doubles, or takes the largest free block if that is smaller. It never shrinks.
         """
         heap_bytes = float(self.size_bytes - max(block for _free, block in self.system_regions))
-        free_bytes = sum(free for free, _block in self.system_regions)
-        # A region's largest block is reported rounded down. The region's free bytes say how much larger it can be.
-        blocks = [min(free, block + _size_class_step(block) - 1) for free, block in self.system_regions]
+        free_bytes = sum(free for free, _block in self.system_regions) + self.released_bytes
+        blocks = _list_largest_blocks(self.system_regions)
         if is_divided:
             blocks = self._divide(blocks)
+        blocks += _list_largest_blocks(self.released_regions)
+        tables_fraction = LARGER_TABLES_FRACTION if self.release >= LARGER_TABLES_RELEASE else HEAP_TABLES_FRACTION
         yield heap_bytes, free_bytes
         while (largest_bytes := max(blocks)) > 0:
             area_bytes = min(largest_bytes - largest_bytes % _size_class_step(largest_bytes), int(heap_bytes))
             blocks[blocks.index(largest_bytes)] -= area_bytes
             free_bytes -= area_bytes
-            heap_bytes += area_bytes * (1 - HEAP_TABLES_FRACTION)
+            heap_bytes += area_bytes * (1 - tables_fraction)
             yield heap_bytes, free_bytes
 
     def _divide(self, blocks: Sequence[int]) -> list[int]:
@@ -117,6 +134,11 @@ class BoardHeap:
             remainders[remainders.index(smallest_fit)] -= used_bytes
             pieces.append(piece_bytes)
         return remainders + pieces
+
+
+def _list_largest_blocks(regions: Sequence[tuple[int, int]]) -> list[int]:
+    """A region's largest block is reported rounded down. The region's free bytes say how much larger it can be."""
+    return [min(free, block + _size_class_step(block) - 1) for free, block in regions]
 
 
 def _size_class_step(block_bytes: int) -> int:
@@ -144,6 +166,13 @@ class HeapFit:
 
 # ESP32_GENERIC with its radio on. It is MicroPython 1.27 with Wi-Fi CSI, which stock images have from 1.29 on.
 STOCK_ESP32_HEAP = BoardHeap(146_112, 32, ((476, 448), (93_540, 90_112)))
+# The same with MicroPython 1.30, by its source: the first area has larger tables, and ESP-IDF frees three regions.
+STOCK_ESP32_HEAP_1_30 = replace(
+    STOCK_ESP32_HEAP,
+    size_bytes=STOCK_ESP32_HEAP.size_bytes - 448,
+    released_regions=((25_088, 24_576), (6_304, 6_144), (5_808, 5_632)),
+    release=(1, 30),
+)
 # All of ESP-IDF's heap regions, used or not, on that board. It has just enough for the default protocols on Wi-Fi.
 STOCK_ESP32_RAM_BYTES = 254 * 1024
 FORCE_ADVICE = "--force flashes it all the same"
@@ -250,7 +279,18 @@ class _HeapNeeds:
     def free_system_bytes(self) -> int:
         # The heap grows only for what the board holds under load, which is less than the estimate with its margin.
         held_kib = self._subtract_unused_kib(SPARE_KIB - LOAD_KIB)
+        if self._has_tls_in_released_memory:
+            return self._heap_before_release.free_system_bytes(held_kib * 1024) + self.heap.released_bytes
         return self.heap.free_system_bytes(held_kib * 1024, is_divided=not self.tls_kib)
+
+    @property
+    def _has_tls_in_released_memory(self) -> bool:
+        """Then the firmware divides the memory as it does without TLS, and frees Bluetooth's after the boot."""
+        return bool(self.tls_kib and self.heap.released_regions) and not self.heap.has_psram
+
+    @property
+    def _heap_before_release(self) -> BoardHeap:
+        return replace(self.heap, released_regions=())
 
     def are_met(self, spare_kib: int = 0) -> bool:
         """spare_kib: further system memory that must stay free."""
@@ -266,6 +306,10 @@ class _HeapNeeds:
         if not self.shares_system_memory:
             return self.heap.size_bytes - idle_bytes
         system_bytes = self.heap.scale_to_word_size(MIN_SYSTEM_KIB + BOOT_SYSTEM_KIB + self.tls_kib) * 1024
+        if self._has_tls_in_released_memory:
+            counted_bytes = self.heap.scale_to_word_size(self.tls_kib + BESIDE_TLS_KIB) * 1024
+            system_bytes -= min(self.heap.released_bytes, counted_bytes)
+            return self._heap_before_release.find_largest_heap_bytes(system_bytes, is_divided=True) - idle_bytes
         return self.heap.find_largest_heap_bytes(system_bytes, is_divided=not self.tls_kib) - idle_bytes
 
     def describe_capacity(self) -> str:

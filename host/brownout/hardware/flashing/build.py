@@ -72,6 +72,11 @@ class Firmware:
         """The files that a board still needs if its image has this firmware frozen in."""
         return (*self.custom_files, *(file for file in self.files if not file.path.endswith((".py", ".mpy"))))
 
+    @property
+    def uses_bluetooth(self) -> bool:
+        """Whether a module names a library for it, as only the user's do. Compiled modules keep those names."""
+        return any(name in file.data for file in self.files for name in (b"bluetooth", b"aioble"))
+
     def without_line_numbers(self) -> Firmware:
         """Returns this firmware with modules that take less heap. Files that were added to it, such as keys, stay."""
         if self.build_without_line_numbers is None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, NamedTuple
 
 from ...errors import RigError
@@ -19,6 +20,7 @@ from .memory_limits import MemoryFit, choose_limits
 RAM_VARIATION_BYTES = 24 * 1024  # between images of one chip
 LARGER_AREAS_BYTES = 16 * 1024  # on later chips, Python takes two areas of 64 KiB instead of 56
 USUAL_BOARD_COUNT = 5
+MARGIN_BYTES = 4096  # the first thing that Bluetooth's memory is spent on
 
 
 class FirmwareFit(NamedTuple):
@@ -43,12 +45,50 @@ def fit_firmware(
     has_machine_code: bool,
     is_new_cluster: bool,
     is_forced: bool = False,
+    is_recorder_optional: bool = False,
 ) -> FirmwareFit:
     """Raises RigError if the board has too little memory for the code or for its worst case, unless `is_forced`.
 
     config: the board's config.json. frozen_release: the firmware that its image has frozen in.
+    is_recorder_optional: a plain ESP32 keeps its recorder only if Bluetooth's memory has room for it beside the margin.
     """
+    fit = partial(
+        _fit_configuration,
+        board,
+        heap,
+        (frozen_release, firmware.release),
+        estimate_heap_kib,
+        has_machine_code=has_machine_code,
+        is_new_cluster=is_new_cluster,
+    )
+    if not (is_recorder_optional and config.get("flight") and heap.is_plain_esp32):
+        return fit(config, is_forced=is_forced)
+    with_recorder = fit(config, is_forced=True)
+    has_margin = not with_recorder.lacks_memory and with_recorder.worst_case.spare_bytes >= _find_margin_bytes(heap)
+    if heap.released_regions and has_margin:
+        return with_recorder
+    code_fit, worst_case_fit = fit({**config, "flight": 0}, is_forced=is_forced)
+    return FirmwareFit(code_fit, replace(worst_case_fit, limits={**worst_case_fit.limits, "flight": 0}))
+
+
+def _find_margin_bytes(heap: BoardHeap) -> int:
+    """Without Bluetooth's memory, a plain ESP32 has no room for a margin."""
+    return heap.scale_to_word_size(MARGIN_BYTES) if heap.released_regions else 0
+
+
+def _fit_configuration(
+    board: str,
+    heap: BoardHeap,
+    releases: tuple[str, str],
+    estimate_heap_kib: HeapEstimator,
+    config: Mapping[str, Any],
+    *,
+    has_machine_code: bool,
+    is_new_cluster: bool,
+    is_forced: bool,
+) -> FirmwareFit:
     protocols = config.get("protocols", DEFAULT_PROTOCOLS)
+    margin_bytes = _find_margin_bytes(heap)
     for is_tight in (False, True):
         code_fit = require_enough_heap(
             board,
@@ -56,7 +96,7 @@ def fit_firmware(
             estimate_heap_kib,
             protocols,
             len(config["roster"]),
-            (frozen_release, firmware.release),
+            releases,
             config.get("mqtt"),
             has_recorder=bool(config.get("flight")),
             is_forced=is_forced,
@@ -67,10 +107,11 @@ def fit_firmware(
             config,
             code_fit.room_bytes,
             word_bits=heap.word_bits,
-            is_esp32=bool(heap.system_regions) and not heap.has_psram,
+            is_esp32=heap.is_plain_esp32,
             may_lower_keys=is_new_cluster,
+            margin_bytes=margin_bytes,
         )
-        if worst_case_fit.spare_bytes >= 0:
+        if worst_case_fit.spare_bytes >= margin_bytes:
             break
     if worst_case_fit.spare_bytes < 0 and not is_forced:
         remedies = "fewer protocols, fewer boards" + (

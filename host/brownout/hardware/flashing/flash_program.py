@@ -16,6 +16,8 @@ Board to host, at the start:
     f PATH SIZE SHA256            a file. `f FOLDER/ 0 -`: an empty folder, which would hide frozen modules.
                                   `f NAME 0 -`: a file of the board's owner that an earlier flash has renamed
     h BYTES BITS [FREE BLOCK]...  total heap, word size; free bytes and largest block of each ESP32 memory region
+    l [FREE BLOCK]...             the same for the regions that Bluetooth has given up, which `h` then leaves out
+    i MAJOR MINOR                 the release whose memory a virtual ESP32 imitates
     z VERSION HASH                Brownout's firmware, if it is frozen into the image
     o BYTES                       room for the modules in ROMFS (romfs.py); 0 if it holds files of the board's owner
     r VERSION                     ready
@@ -83,6 +85,15 @@ except ImportError:
     pass
 """
 
+# Adds Bluetooth's memory to the system's, as the firmware will. It follows ENABLE_RADIO_CODE, as it does there.
+RELEASE_BLUETOOTH_CODE = r"""
+try:
+    import esp32
+    esp32.bt_controller_mem_release()
+except (ImportError, AttributeError, OSError):  # another chip; before MicroPython 1.30; it is free already
+    pass
+"""
+
 LIST_FILES_CODE = r"""
 import gc, os, sys
 from binascii import hexlify
@@ -135,8 +146,13 @@ def _about():
     lines = ["h %d %d" % (gc.mem_alloc() + gc.mem_free(), 64 if sys.maxsize >> 31 else 32)]
     try:
         import esp32
+        lines.append("l 0 0")
         for heap in esp32.idf_heap_info(esp32.HEAP_DATA):
-            lines[0] += " %d %d" % heap[1:3]
+            # Bluetooth's regions are small and new. The radio has filled the other small ones.
+            is_late = hasattr(esp32, "bt_controller_mem_release") and heap[0] < min(40000, 2 * heap[1])
+            lines[is_late] += " %d %d" % heap[1:3]
+        if hasattr(esp32, "imitated_release"):
+            lines.append("i %d %d" % esp32.imitated_release)
     except ImportError:
         pass
     try:

@@ -78,12 +78,19 @@ class MemoryFit:
 
 
 def choose_limits(
-    config: Mapping[str, Any], room_bytes: int, *, word_bits: int, is_esp32: bool, may_lower_keys: bool
+    config: Mapping[str, Any],
+    room_bytes: int,
+    *,
+    word_bits: int,
+    is_esp32: bool,
+    may_lower_keys: bool,
+    margin_bytes: int = 0,
 ) -> MemoryFit:
     """Returns the highest limits that fit. If none do, it returns the lowest that still have all keys.
 
     room_bytes: the heap that the board has beyond what its firmware takes when it is idle.
     may_lower_keys: whether all boards begin anew. Otherwise some would decide by the old number of keys.
+    margin_bytes: what should be left, if any limits that keep all keys allow it.
     """
 
     def measure(limits: Mapping[str, int]) -> MemoryFit:
@@ -101,6 +108,8 @@ def choose_limits(
             limits | {"ring_bytes": max(limits["ring_bytes"], USUAL_RING_BYTES)} if limits else limits
             for limits in choices
         ]
+    if fit_with_margin := next((fit for fit in map(measure, choices) if fit.spare_bytes >= margin_bytes), None):
+        return fit_with_margin
     lowest_with_all_keys = choices[-1]
     if may_lower_keys and not HEAP_STORE_PROTOCOLS.isdisjoint(defaults.protocols):
         # `stake` keeps a key for each voter, and needs as many again.

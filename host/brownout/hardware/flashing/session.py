@@ -27,7 +27,7 @@ from mpremote.transport import TransportError
 from ...config.rig.boards import VIRTUAL_MODEL, BoardModel, with_uart_window
 from ...errors import RigError
 from . import romfs
-from .board_heap import BoardHeap, HeapEstimator
+from .board_heap import KEEPS_BLUETOOTH_KEY, BoardHeap, HeapEstimator
 from .board_output import Trouble
 from .build import ENTRY_FILES, Firmware, FirmwareFile, build_config_file
 from .firmware_fit import fit_firmware
@@ -39,6 +39,7 @@ from .flash_program import (
     FREE_HEAP_CODE,
     HEAP_LIMIT_LINE,
     LIST_FILES_CODE,
+    RELEASE_BLUETOOTH_CODE,
     REMOVE_JOURNAL_CODE,
     RESET_CODE,
     WRITE_FILES_CODE,
@@ -71,7 +72,7 @@ FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports it
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
 MAX_REPORT_LINES = 2000  # the report has two for each file; this ends a board that prints without end
-REPORT_LINE = re.compile(r"[cfhozvr] ")
+REPORT_LINE = re.compile(r"[cfhilozvr] ")
 BASE64_LINE = re.compile(r"[A-Za-z0-9+/=]*")
 BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
 WHOLE_PROGRAM = guard_code(LIST_FILES_CODE) + guard_code(WRITE_FILES_CODE + COMMAND_LOOP_CODE)
@@ -84,6 +85,7 @@ class FlashTarget:
     is_freshly_reset: its chip was reset, and no program has run since.
     is_remote: it is plugged into another machine, and `port` only leads there.
     is_forced: flash it even if it lacks memory.
+    is_recorder_optional: if it is a plain ESP32, it records its inputs only if it has room for that.
     """
 
     board: str
@@ -95,6 +97,11 @@ class FlashTarget:
     is_freshly_reset: bool = False
     is_remote: bool = False
     is_forced: bool = False
+    is_recorder_optional: bool = False
+
+
+def _pair_up(numbers: Sequence[int]) -> tuple[tuple[int, int], ...]:
+    return tuple(zip(numbers[::2], numbers[1::2], strict=True))
 
 
 class DamagedTransferError(UnresponsiveError):
@@ -175,7 +182,7 @@ class FlashSession:
         is_esp32 = self.target.model.platform == ESP32_PLATFORM
         if estimate_heap_kib is not None and is_esp32 and not self.target.is_freshly_reset:
             self._restart_for_measuring()
-        self._start_flash_program()
+        self._start_flash_program("" if self.target.config.get(KEEPS_BLUETOOTH_KEY) else RELEASE_BLUETOOTH_CODE)
         self._read_board_report()
         rom_modules = self._rom_modules()
         self.heap = replace(self.heap, uses_romfs=bool(rom_modules))
@@ -253,8 +260,11 @@ class FlashSession:
         self.prompt.wait_for_reset()  # an earlier Ctrl-C would cancel it
         raise HeapHeldError(f"board {self.target.board} was reset, to measure its memory")
 
-    def _start_flash_program(self) -> None:
-        """Frees the heap that the previous program used, and starts the flash program."""
+    def _start_flash_program(self, esp32_code: str = "") -> None:
+        """Frees the heap that the previous program used, and starts the flash program.
+
+        esp32_code: what an ESP32 runs before it reports its memory.
+        """
         model, prompt = self.target.model, self.prompt
         if model.name == VIRTUAL_MODEL:
             prompt.enter_raw_repl()
@@ -266,16 +276,15 @@ class FlashSession:
             # immediately, because the interrupted program no longer feeds its watchdog
             prompt.exec_raw(DISABLE_WATCHDOG_CODE)
             prompt.soft_reset_board()
-            prompt.start_program(
-                DISABLE_WATCHDOG_CODE + (ENABLE_RADIO_CODE if "wifi" in self.target.config else "") + WHOLE_PROGRAM
-            )
+            preamble = DISABLE_WATCHDOG_CODE + (ENABLE_RADIO_CODE if "wifi" in self.target.config else "")
+            prompt.start_program(preamble + (esp32_code if model.platform == ESP32_PLATFORM else "") + WHOLE_PROGRAM)
         elif model.window_bytes > len(LIST_FILES_CODE + COMMAND_LOOP_CODE):
             prompt.interrupt_and_start_program(LIST_FILES_CODE + COMMAND_LOOP_CODE, preamble=FREE_HEAP_CODE)
             return
         else:
             if not prompt.in_raw_repl:
                 prompt.enter_raw_repl()
-            prompt.start_program(FREE_HEAP_CODE + WHOLE_PROGRAM)
+            prompt.start_program(FREE_HEAP_CODE + esp32_code + WHOLE_PROGRAM)
         self._has_write_code = True
 
     def _end_flash_program(self, reset: bool) -> None:
@@ -308,6 +317,7 @@ class FlashSession:
             if skipped_count > MAX_SKIPPED_LINES:
                 raise self._unexpected_answer_error(line)
         release: list[str] = []
+        imitated_release: list[str] = []
         for line in self._read_checked_lines():
             tokens = line.split(" ")
             if tokens[0] == "f" and len(tokens) >= 4:
@@ -320,9 +330,12 @@ class FlashSession:
                     self._board_files[path] = (int(length), digest)
             elif tokens[0] == "h" and len(tokens) >= 3:
                 heap_bytes, word_bits, *region_sizes = map(int, tokens[1:])
-                self.heap = BoardHeap(
-                    heap_bytes, word_bits, tuple(zip(region_sizes[::2], region_sizes[1::2], strict=True))
-                )
+                self.heap = BoardHeap(heap_bytes, word_bits, _pair_up(region_sizes))
+            elif tokens[0] == "l":
+                regions = _pair_up([int(token) for token in tokens[1:]])
+                self.heap = replace(self.heap, released_regions=tuple(region for region in regions if region[0]))
+            elif tokens[0] == "i":
+                imitated_release = tokens[1:]
             elif tokens[0] == "o" and len(tokens) == 2:
                 self._rom_bytes = int(tokens[1])
             elif tokens[0] == "z" and len(tokens) == 3:
@@ -331,6 +344,7 @@ class FlashSession:
                 release = tokens[1:]
             elif tokens[0] == "r":
                 self.result.version = name_interpreter(line[2:], release)
+                self.heap = replace(self.heap, release=tuple(map(int, (imitated_release or release)[:2])))
                 if LEGACY_CA_FILE in self._board_files and not self._is_named_by_config(LEGACY_CA_FILE):
                     del self._board_files[LEGACY_CA_FILE]  # it is the owner's
                 return
@@ -420,6 +434,7 @@ class FlashSession:
                 has_machine_code=bool(self.target.model.architecture),
                 is_new_cluster=is_new_cluster,
                 is_forced=self.target.is_forced,
+                is_recorder_optional=self.target.is_recorder_optional,
             )
         except RigError:
             self._end_flash_program(reset)  # the board keeps its old firmware

@@ -12,7 +12,6 @@ from ...config.faults.kinds import BROKER_FAULTS
 from ...config.rig.boards import (
     COMPUTER_MODEL,
     FIRST_LINK_PORT,
-    VIRTUAL_MODEL,
     BoardSpec,
     GatewaySpec,
     load_board_model,
@@ -142,8 +141,6 @@ def format_bench_rig_file(
         keys = {"name": board.name, "model": board.model or None, "gateway": gateway.name, "port": board.port}
         options = {"mesh": None if board.mesh == "mqtt" else board.mesh, "tls": None if board.tls else False}
         options["psram"] = board.psram or None
-        if board.model == VIRTUAL_MODEL and not board.flight:  # it imitates an ESP32, for which that is the default
-            options["flight"] = False
         sections.append(
             format_table("[[board]]", keys | {"outlet": outlets.get(board.name), "mqtt_port": mqtt_port} | options)
         )

@@ -29,7 +29,7 @@ NOMINAL_MV = 3300  # each board's normal supply voltage
 # inside the signal handler. During an allocation, that leaves the heap locked, and the next allocation waits for ever.
 # While a `try` is being set up, it ends the process with "FATAL". This module recovers from both.
 LOOKS_AFTER_S = (0.1, 0.5, 2.0)
-ESP32_HEAP_BYTES = 328 * 1024  # rom/esp32.py reduces this to what a real ESP32 has
+ESP32_HEAP_BYTES = 392 * 1024  # rom/esp32.py reduces this to what a real ESP32 has
 PICO_ROM_BYTES = 48 * 1024  # more than the boot ROM needs; rom/pico_heap.py fills the rest
 # Marks a reset in the console of other firmware, and ends a line that was cut short. Our firmware sends a boot event.
 REBOOT_BANNER = b"\nMPY: soft reboot\n"
@@ -257,6 +257,7 @@ class Chip:
             model.slow_us,
             model.memory.psram_bytes,
             int(model.memory.is_pico and not model.foreign),
+            model.memory.minor_release,
         )
         command = [*self._command_prefix, model.micropython, "-X", f"heapsize={heap_bytes}", "-i", "-c"]
         return [*command, self._boot_code_with_clock(), ",".join(map(str, rom_arguments)), cause]

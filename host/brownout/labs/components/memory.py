@@ -18,11 +18,12 @@ class BoardMemory:
     heap_bytes: int
     psram_bytes: int = 0
     is_pico: bool = False
+    minor_release: int = 30  # of the MicroPython whose memory an ESP32 has
 
     @classmethod
     def of_model(cls, name: str) -> BoardMemory:
         model = MEMORY_MODELS[name]
-        return cls(_scale(model.heap_bytes), _scale(model.psram_bytes), is_pico=model.platform == "rp2")
+        return cls(_scale(model.heap_bytes), _scale(model.psram_bytes), model.platform == "rp2", model.release[1])
 
     @property
     def is_plain_esp32(self) -> bool:

@@ -117,7 +117,6 @@ class PortIdentity:
     is_foreign: bool = False  # it keeps its own firmware
     has_room_for_tls: bool = True
     has_room_for_wifi: bool = True  # beside the default protocols
-    has_esp32_memory: bool = False  # it is an ESP32 without PSRAM, or a virtual board that imitates one
     has_psram: bool = False
     output: BoardOutput = BoardOutput()  # what the board printed, if it has its own firmware or a trouble
     is_remote: bool = False
@@ -339,7 +338,6 @@ def _identify_by_description(
         problem,
         has_room_for_tls=has_room_for_connection(heap, ram_bytes, has_machine_code, tls=True),
         has_room_for_wifi=has_room_for_connection(heap, ram_bytes, has_machine_code, tls=False),
-        has_esp32_memory=ram_bytes is not None and not has_psram,
         has_psram=has_psram,
         output=output,
         fitness=fitness,
@@ -489,8 +487,6 @@ def format_rig_file(
             "id": identity.unique_id or None,
             "mesh": "serial" if identity.model and not is_networked(identity, wifi) else None,
             "psram": identity.has_psram or None,
-            # That is the default of a real ESP32, and a virtual board that imitates one has no more room.
-            "flight": False if identity.model == "virtual" and identity.has_esp32_memory else None,
         }
         sections.append(format_table("[[board]]", board_keys))
     return "\n".join(sections)

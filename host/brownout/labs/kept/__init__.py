@@ -46,7 +46,6 @@ def _read_lab_boards(directory: Path) -> tuple[BoardSpec, ...]:
                 name=name,
                 port=str(directory / "serial" / name),
                 mesh="serial" if entries[name].get("serial_only") else "mqtt",
-                flight=not state.get("is_plain_esp32"),  # like a real one, it has no room for the recorder
             )
             for name in names
         )

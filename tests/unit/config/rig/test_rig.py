@@ -182,11 +182,11 @@ def test_esp32_with_wifi_catches_up_in_small_steps() -> None:
     assert fetch_bytes("esp32", "serial") is fetch_bytes("pico-w", "mqtt") is None
 
 
-def test_esp32_flight_recording_is_opt_in() -> None:
-    assert [board.flight for board in parse_rig_text(BENCH_TOML).boards] == [True, False]
+def test_recording_is_left_to_the_flasher_unless_it_is_set() -> None:
+    assert [board.flight for board in parse_rig_text(BENCH_TOML).boards] == [None, None]
     assert [
         board.flight for board in parse_rig_text(BENCH_TOML.replace('"esp32"', '"esp32"\nflight = true')).boards
-    ] == [True, True]
+    ] == [None, True]
 
 
 @pytest.mark.parametrize("heap", ["224", "k", "63k", "1m", "-5k", "٣٣k"])

@@ -1,10 +1,21 @@
 """The limits that a board gets for its memory, and what the flasher says of them."""
 
 import random
+from contextlib import suppress
+from dataclasses import replace
 
 import pytest
+from brownout.config.rig.boards import load_board_model
+from brownout.errors import RigError
 from brownout.hardware.flashing import flash, worst_case
-from brownout.hardware.flashing.board_heap import STOCK_ESP32_HEAP, BoardHeap, require_enough_heap
+from brownout.hardware.flashing.board_heap import (
+    STOCK_ESP32_HEAP,
+    STOCK_ESP32_HEAP_1_30,
+    BoardHeap,
+    require_enough_heap,
+)
+from brownout.hardware.flashing.build import Firmware, build_firmware
+from brownout.hardware.flashing.firmware_fit import fit_firmware
 from brownout.hardware.flashing.heap_needs import required_heap_kib
 from brownout.hardware.flashing.memory_limits import (
     SHARED_LIMITS,
@@ -121,3 +132,44 @@ def test_campaign_that_needs_more_is_told_what():
         "of its 33 keys, those beyond 32 are answered with `full`",
         "if more than 4 of its 5 clients wait at one board, the others are answered with `busy`",
     ]
+
+
+def fit_plain_esp32(heap, *, tls=None, flight=1):
+    config = {"roster": [[number, "", 1] for number in range(5)], "mqtt": {"tls": tls}, "flight": flight}
+    options = {"has_machine_code": False, "is_new_cluster": True, "is_recorder_optional": True}
+    return fit_firmware("b1", heap, Firmware((), ""), config, required_heap_kib, **options).worst_case
+
+
+def test_bluetooth_memory_buys_a_margin_then_the_recorder():
+    """An image that leaves less and less gives up the recorder first, and the margin last."""
+    small_region, (free_bytes, block_bytes) = STOCK_ESP32_HEAP_1_30.system_regions
+    outcomes = []
+    for lost_bytes in range(0, 36_000, 1000):
+        regions = (small_region, (free_bytes - lost_bytes, block_bytes - lost_bytes))
+        size_bytes = STOCK_ESP32_HEAP_1_30.size_bytes - lost_bytes
+        with suppress(RigError):
+            fit = fit_plain_esp32(replace(STOCK_ESP32_HEAP_1_30, size_bytes=size_bytes, system_regions=regions))
+            outcomes.append((fit.spare_bytes >= 4096, fit.limits.get("flight", 1)))
+    assert list(dict.fromkeys(outcomes))[:2] == [(True, 1), (True, 0)]
+    assert (False, 1) not in outcomes
+
+
+def test_tls_takes_the_place_of_the_recorder():
+    fit = fit_plain_esp32(STOCK_ESP32_HEAP_1_30, tls={"ca": "ca.der"})
+    assert fit.spare_bytes >= 4096 and fit.limits["flight"] == 0
+
+
+def test_earlier_release_gets_no_recorder_and_its_tables_are_smaller():
+    fit = fit_plain_esp32(STOCK_ESP32_HEAP)
+    assert (fit.spare_bytes, fit.limits["flight"]) == (632, 0)
+    with pytest.raises(RigError, match="288 bytes of heap too few"):
+        fit_plain_esp32(replace(STOCK_ESP32_HEAP_1_30, released_regions=()))
+
+
+@pytest.mark.rest
+def test_only_users_modules_keep_bluetooth():
+    model = load_board_model("esp32")
+    assert not build_firmware(model).uses_bluetooth
+    assert build_firmware(
+        model, custom_protocols={"beacon.py": "import bluetooth\n"}, protocols=["beacon"]
+    ).uses_bluetooth
