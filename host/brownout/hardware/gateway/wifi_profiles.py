@@ -42,7 +42,7 @@ def require_lasting_wifi(gateway: Gateway) -> None:
     for uuid, generated_file in profiles:
         own_file = f"{NETWORK_MANAGER_FOLDER}/system-connections/{uuid}.nmconnection"
         steps.append(shlex.join(["sudo", "install", "-m", "600", generated_file, own_file]))
-        steps.append(shlex.join(["sudo", "mv", f"{NETPLAN_FOLDER}/90-NM-{uuid}.yaml", "/root/"]))
+        steps.append(shlex.join(["sudo", "mv", f"{NETPLAN_FOLDER}/90-NM-{uuid}.yaml", f"{NETWORK_MANAGER_FOLDER}/"]))
     raise RigError(
         f"board {gateway.name}: its Wi-Fi profile is in {NETPLAN_FOLDER}, where a power cut soon after a boot is"
         " reported to empty it, and the Pi would stay offline. Move it to NetworkManager's own folder, by running"

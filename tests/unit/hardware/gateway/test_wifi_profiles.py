@@ -15,7 +15,7 @@ UUID = "1cdb3920-82f6-3a30-a05d-51bf770adb39"
 
 @pytest.fixture
 def install_tool(tmp_path, monkeypatch):
-    for folder in ("bin", "netplan", "nm/system-connections", "run", "root"):
+    for folder in ("bin", "netplan", "nm/system-connections", "run"):
         (tmp_path / folder).mkdir(parents=True)
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path / "run"))
@@ -45,7 +45,7 @@ def test_profile_in_netplan_is_refused_until_the_named_command_has_run(tmp_path,
 
     install_tool("sudo", '[ "$1" = reboot ] || exec "$@"')
     install_tool("sync", ":")
-    command = str(refusal.value).partition("running there: ")[2].replace("/root/", f"{tmp_path}/root/")
+    command = str(refusal.value).partition("running there: ")[2]
     subprocess.run(["sh", "-c", command], check=True)
     assert (tmp_path / "nm" / "system-connections" / f"{UUID}.nmconnection").read_text() == "the profile"
     check_this_machine()
