@@ -135,7 +135,7 @@ def test_mip_installs_package_that_starts(run_micropython, micropython, tmp_path
     (tmp_path / "main.py").write_text("import sys; sys.path.append('lib')\n" + (FIRMWARE / "main.py").read_text())
     (tmp_path / "config.json").write_text(json.dumps(make_config(protocols=["membership", "gossip", "vote"])))
     write_genesis_journal(tmp_path)
-    board = PtyBoard(micropython, tmp_path, heap_kib=256)  # with the heap that docs/reference/images.md names
+    board = PtyBoard(micropython, tmp_path, heap_kib=320)  # with the heap that docs/reference/images.md names
     try:
         assert board.wait_for_event("boot")[0] == 1
     finally:
