@@ -9,11 +9,12 @@ from __future__ import annotations
 import inspect
 from collections.abc import Sequence
 from dataclasses import fields, replace
+from functools import partial
 from pathlib import Path
 
 from ..errors import UsageError
 from ..history.truth_tests import TruthTest, watch_truth_tests
-from ..history.types import BoardEvent, Check, Operation, Verdict
+from ..history.types import BoardEvent, Check, History, Operation, Verdict
 from ..protocols.check_file import CHECK, EVENTUALLY
 from ..protocols.code_ban import are_check_files_banned
 from ..protocols.observation_rules import (
@@ -32,6 +33,7 @@ from .analysis.run.run import Run
 from .dropped_findings import watch_findings
 from .eventually import EventualityJudge
 from .evidence import Findings
+from .last_state import find_relapse, is_failing
 from .rule_replay import KEEP_APART, RuleReplay, replace_by_doubt
 from .watched_run import WatchedRun
 
@@ -44,6 +46,20 @@ def check(run: Run, file: str, source: str) -> Check:
     """Runs the check in `source`, the text of `file`. Raises UsageError if it defines no check, or the check raises."""
     if are_check_files_banned():
         return Check(file, Verdict.UNKNOWN, NOT_EXECUTED, remedy=CHECK_THE_RUN)
+    check_once = partial(_check_once, file=file, source=source)
+    result = check_once(run)
+    if result.verdict is Verdict.INVALID:
+        return result
+    return find_relapse(run, check_once) or result
+
+
+def fails_own_check(history: History) -> bool:
+    """Whether the campaign's own check would fail the run if it ended now."""
+    file = history.plan["checker"]
+    return is_failing(history, partial(_check_once, file=file, source=history.plan["sources"][file]))
+
+
+def _check_once(run: Run, file: str, source: str) -> Check:
     rules = ObservationRules(file, source)
     if not callable(rules.names.get(CHECK)):
         raise UsageError(f"{file}: not a check; it has to define check(run)")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from operator import or_
+from operator import attrgetter, or_
 from typing import NamedTuple
 
 from ..history.finding_kinds import FindingKind
@@ -60,7 +60,7 @@ def report_dead_operations(run: Run, findings: Findings) -> list[str]:
         failures = service.failures if _is_owed(run, name, service) else None
         if proof := service.proof or (failures if failures and _outlasts_deadline(run, failures) else None):
             is_still_going = failures is not None and failures.first_ns == proof.first_ns
-            _report_death(run, name, failures if failures and is_still_going else proof, findings)
+            _report_death(run, name, failures if failures and is_still_going else proof, service, findings)
         elif failures and _was_deadline_hindered(run, failures):
             findings.open(f"{_describe_failures(run, name, failures)}; {run.reserve}", *failures.examples)
         elif warning := _describe_lack_of_service(run, name, service):
@@ -85,11 +85,15 @@ def _describe_lack_of_service(run: Run, name: str, service: Service) -> str:
     return f"{name} {past}; {'after the last heal it' if run.outages else 'it'} got {answers}"
 
 
-def list_undue_operations(run: Run) -> set[str]:
-    """The operations that need more boards than are left. One that has lost its journal may never be trusted again."""
+def list_unfit_boards(run: Run) -> set[str]:
+    """The boards that are lost, or have lost their journal. Such a board may never be trusted again."""
     wiped = {board for board, boots in run.boots.items() if any(boot.lost_journal and boot.order for boot in boots)}
-    unfit = run.piece.add_up(f"{STATE_KEY} wiped", wiped, or_).union(run.lost_boards)
-    unfit_weight = sum(run.weights.get(board, 0) for board in unfit)
+    return run.piece.add_up(f"{STATE_KEY} wiped", wiped, or_).union(run.lost_boards)
+
+
+def list_undue_operations(run: Run) -> set[str]:
+    """The operations that need more boards than are fit."""
+    unfit_weight = sum(run.weights.get(board, 0) for board in list_unfit_boards(run))
     declared = _list_declared_needs(run)
 
     def is_due(name: str) -> bool:
@@ -103,26 +107,22 @@ def _follow_operations(run: Run) -> dict[str, Service]:
     """Adds the requests that have ended in the run's piece to what the earlier pieces have found."""
     services = dict.fromkeys(run.manifest.watched_operations, Service()) | run.piece.earlier_totals.get(STATE_KEY, {})
     healed_ns = None if run.piece.has_faults_to_come else max(run.zero_ns, run.last_heal_ns, run.led_until_ns or 0)
-    requests = [one for one in run.history.operations if one.operation in services and _end_ns(one)]
-    for request in sorted((one for one in requests if run.piece.has(_end_ns(one))), key=_end_ns):
+    requests = [one for one in run.history.operations if one.operation in services and one.ended_ns]
+    for request in sorted((one for one in requests if run.piece.has(one.ended_ns)), key=attrgetter("ended_ns")):
         services[request.operation] = _add_request(run, services[request.operation], request, healed_ns)
     return services
 
 
-def _end_ns(request: Operation) -> int:
-    return request.finished_ns or request.gave_up_ns or 0
-
-
 def _add_request(run: Run, service: Service, request: Operation, healed_ns: int | None) -> Service:
     if request.status == "ok":
-        service = service._replace(served_ns=_end_ns(request))
-    if healed_ns is None or _end_ns(request) < healed_ns:
+        service = service._replace(served_ns=request.ended_ns)
+    if healed_ns is None or request.ended_ns < healed_ns:
         return Service(service.served_ns)
     if request.status == "ok" or request.invoked_ns >= healed_ns:
         service = service._replace(statuses=Counter(service.statuses) + Counter([request.status or "timeout"]))
 
     if request.status in ("ok", *DATA_ANSWERS):
-        return service._replace(answered_ns=_end_ns(request), failures=None)
+        return service._replace(answered_ns=request.ended_ns, failures=None)
     if request.status == "unsent" or request.invoked_ns < max(healed_ns, service.answered_ns):
         return service
     failures = _extend(service.failures, request)
@@ -173,11 +173,13 @@ def _advise_on_busy_operation(run: Run) -> str:
     return PROGRAM_ADVICE if run.plan.program else PROTOCOL_ADVICE
 
 
-def _report_death(run: Run, name: str, failures: Failures, findings: Findings) -> None:
+def _report_death(run: Run, name: str, failures: Failures, service: Service, findings: Findings) -> None:
+    # The declaration would only silence the check if the boards have served this operation before.
+    advice = _advise_on_busy_operation(run)
     findings.wrong(
         f"{_describe_failures(run, name, failures)} to all boards; the limit is {run.progress_ns / 1e9:g} s",
         *failures.examples,
         causes=[deadline(_find_deadline_ns(run, failures) - run.progress_ns, run.progress_ns, "progress_within_s")],
         kind=FindingKind.REFUSAL,
-        remedy=f"if that is normal for {name}, {_advise_on_busy_operation(run)}",
+        remedy=f"if that is normal for {name}, {advice}" if service.served_ns is None else "",
     )

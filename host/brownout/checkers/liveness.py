@@ -20,6 +20,7 @@ from .analysis.run.run import Run, implied_next_height
 from .analysis.service.waiting import find_served_try_ns, list_tries
 from .analysis.stats.interval_index import Span, duration_excluding_ns, subtract_spans
 from .analysis.timeline.board_lives import NEVER_NS
+from .busy_boards import report_busy_boards
 from .convergence import report_missed_heals
 from .dead_operations import list_undue_operations, report_dead_operations
 from .evidence import Findings, deadline, step
@@ -27,7 +28,8 @@ from .evidence import Findings, deadline, step
 WRONG = (
     "after the last fault, no operation succeeded within `progress_within_s` of the first attempt, or a voter did "
     "not catch up. Operations on the gossip store do not count, since a board serves them alone. Or one of your "
-    "operations [was not served again](../reference/rules.md#operations-that-die). In `explore`, it also fails on a "
+    "operations [was not served again](../reference/rules.md#operations-that-die), by all boards or by one. "
+    "In a search, it also fails on a "
     "[storm of messages](../reference/search.md#storms)"
 )
 # a board answers these by itself, whatever happens to the others
@@ -40,6 +42,7 @@ def check(run: Run) -> Check:
         _report_storm(storm, findings)
         return findings.check("")
     warnings = report_dead_operations(run, findings)
+    report_busy_boards(run, findings)
     return replace(_check_any_progress(run, findings), warnings=warnings)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from itertools import permutations
+from operator import attrgetter
 from typing import NamedTuple
 
 from ..consistency.protocols.model import Cluster, list_answering_boards, went_to_one_board
@@ -60,8 +61,8 @@ def report_ignored_clients(run: Run, cluster: Cluster, findings: Findings) -> in
     """Returns the number of answers in the run's piece."""
     service: Service = run.piece.earlier_totals.get(STATE_KEY, Service()).copy()
     own_operations = (one for one in run.history.operations if one.operation in cluster.own_operations)
-    operations = [one for one in own_operations if _end_ns(one) and run.piece.has(_end_ns(one))]
-    operations.sort(key=_end_ns)
+    operations = [one for one in own_operations if one.ended_ns and run.piece.has(one.ended_ns)]
+    operations.sort(key=attrgetter("ended_ns"))
     for operation in operations:
         _note_indirect_answers(service, operation, cluster)
     for operation in operations:
@@ -84,10 +85,6 @@ def report_ignored_clients(run: Run, cluster: Cluster, findings: Findings) -> in
     return sum(operation.answered is not None for operation in operations)
 
 
-def _end_ns(operation: Operation) -> int:
-    return operation.finished_ns or operation.gave_up_ns or 0
-
-
 def _note_indirect_answers(service: Service, operation: Operation, cluster: Cluster) -> None:
     service.indirect_boards.update(operation.refused_by)
     if operation.answered is None:
@@ -107,7 +104,7 @@ def _note_answers(service: Service, operation: Operation) -> None:
 
 def _list_ignoring_groups(service: Service, operation: Operation, cluster: Cluster) -> list[Group]:
     """The boards that let this request wait, although an answer takes no time elsewhere."""
-    waited_ns = _end_ns(operation) - operation.invoked_ns
+    waited_ns = operation.ended_ns - operation.invoked_ns
     tried = operation.tried or [operation.board]
     if operation.answered is None:
         ignoring = tried[:1] if operation.status == "timeout" and waited_ns >= MIN_WAIT_NS else []
@@ -134,7 +131,7 @@ def _were_all_settled(run: Run, operation: Operation, cluster: Cluster) -> bool:
 
 
 def _due_ns(operation: Operation) -> int:
-    return min(_end_ns(operation), operation.invoked_ns + ATTEMPT_NS)
+    return min(operation.ended_ns, operation.invoked_ns + ATTEMPT_NS)
 
 
 def _extend(earlier: Silence | None, operation: Operation, is_settled: bool) -> Silence:
@@ -155,11 +152,13 @@ def _report(run: Run, service: Service, group: Group, silence: Silence, findings
         return
     service.has_reported = True
     requests = f"{kind} requests".strip()
-    advice = PROGRAM_ADVICE if run.plan.program else PROTOCOL_ADVICE
-    from_text, until_text = run.moment(silence.examples[0].invoked_ns), run.moment(_end_ns(silence.examples[-1]))
+    # The declaration would only silence the check if this board has answered before.
+    advice = f"; if only a leader answers, {PROGRAM_ADVICE if run.plan.program else PROTOCOL_ADVICE}"
+    advice = "" if group in service.answering else advice
+    from_text, until_text = run.moment(silence.examples[0].invoked_ns), run.moment(silence.examples[-1].ended_ns)
     findings.wrong(
         f"{board} answered none of {silence.request_count} {requests} from {from_text} to {until_text}, although no"
-        f" fault kept it from that; if only a leader answers, {advice}",
+        f" fault kept it from that{advice}",
         *silence.examples,
         kind=FindingKind.REFUSAL,
     )

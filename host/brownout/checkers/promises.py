@@ -100,7 +100,16 @@ def check(run: Run) -> Check:
     findings.count("answers_held", _check_answers_survive_reboot(run, findings) if run.has_log else 0)
     if not reboot_count:
         return findings.not_tested("no board restarted with its journal")
-    return findings.check(f"{format_count(reboot_count, 'reboot')}, no board forgot what it had announced")
+    return findings.check(f"{format_count(reboot_count, 'reboot')}, no board forgot {_name_what_was_compared(run)}")
+
+
+def _name_what_was_compared(run: Run) -> str:
+    """This check knows nothing of what a user's protocol has announced."""
+    if not any(f"{name}.py" in run.plan.sources for name in run.protocols):
+        return "what it had announced"
+    if run.has_log or "gossip" in run.protocols:
+        return "what its built-in protocols had announced"
+    return "its logical clock or its membership"
 
 
 def _check_journal_loss_explained(run: Run, boot: Boot, findings: Findings) -> None:

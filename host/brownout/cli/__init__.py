@@ -216,7 +216,7 @@ def _run_command_for_exit_code(arguments: Sequence[str] | None) -> int:
         if (location := error_location(error)) is not None:
             _print_error(f"error: --firmware: {location}: {type(error).__name__}: {error}")
             return EXIT_USAGE
-        from ..protocols.registry import user_code_location  # late, because it imports the firmware
+        from ..protocols.user_code import user_code_location
 
         if (location := user_code_location(error)) is not None:
             _print_error(f"error: {location}: {type(error).__name__}: {error}")

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ..history.search_record import SEARCH_CHECK
 from ..history.verdict import LEFT_STEPS_KEY, CheckDocument, VerdictDocument
 from ..util.plurals import format_count, join_names
 from .printing import align_columns, rich_console, styled_text
@@ -209,6 +210,8 @@ def _describe_verdict(document: VerdictDocument, story: Story | None, layout: La
     seed_text += f" with MicroPython {document['micropython']}" if "micropython" in document else ""
     lines = layout.wrap("", verdict.upper() + seed_text, f"bold {VERDICT_COLOURS[verdict]}")
     for check in document["checks"] if verdict == "valid" and is_folded else ():
+        if check["name"] == SEARCH_CHECK:
+            lines += layout.label(SEARCH_CHECK, check["detail"], "" if check["tested"] else "yellow")
         if check.get("metrics", {}).get("unmet_waits"):  # it has passed without reaching what the script aims at
             lines += layout.label(check["name"], check["detail"], "yellow", MAX_STEP_LINES)
     for check in document["checks"] if verdict != "unknown" else ():
@@ -249,6 +252,7 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
         lines = layout.label("to do", advice) + lines
     if story is not None and story.is_cut_short:
         lines += layout.label("note", "shrinking this counterexample was cut short; the command `smaller` finishes it")
+    folder = folder / story.subfolder if story else folder
     commands = {"run again": rerun_command.command_for_run(folder, relative=True, outage=story.outage if story else "")}
     for label, command in (commands | (list_next_commands(story, folder) if story else {})).items():
         lines += layout.command(label, command) if command else ()

@@ -6,15 +6,15 @@ Standard output carries only results, so that `--json` can be piped. Must not kn
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from contextlib import suppress
-from functools import partial, reduce
+from contextlib import nullcontext, suppress
+from functools import partial, reduce, wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
 from ..util.seeds import parse_seeds
-from .printing import echo_line
+from .printing import echo_line, reserve_stdout_for_json
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -100,9 +100,16 @@ all_checks_option = click.option(
     callback=_store_all_checks_flag,
     help="After a run, list every check and anomaly. Otherwise a terminal shows only the reason for the verdict.",
 )
-json_option = click.option(
-    "--json", "as_json", is_flag=True, help="Print the result as a JSON document instead of text."
-)
+
+
+def json_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    @wraps(command)
+    def run_command(*arguments: Any, **options: Any) -> Any:
+        with reserve_stdout_for_json() if options.get("as_json") else nullcontext():
+            return command(*arguments, **options)
+
+    help_text = "Print the result as a JSON document instead of text."
+    return click.option("--json", "as_json", is_flag=True, help=help_text)(run_command)
 
 
 def _complete_name_or_file(list_bundled: Callable[[], Iterable[str]], incomplete: str) -> list[CompletionItem]:

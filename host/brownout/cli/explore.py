@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict
 from functools import partial
@@ -34,7 +35,7 @@ from .printing import print_json, print_result, rich_console, styled_text
 from .progress import LiveProgress
 from .run import out_option
 from .runs import VERDICT_COLOURS
-from .screen import Layout, Line, create_layout, is_screen_folded, print_lines
+from .screen import Layout, Line, create_layout, is_screen_folded, print_lines, wants_all_checks
 
 if TYPE_CHECKING:
     from .. import Campaign, Rig
@@ -88,6 +89,7 @@ def explore(
     boards, the faults, the load, the timing and the network conditions. A `brownout shrink` right afterwards takes the
     first seed that has failed.
     """
+    started_s = time.monotonic()
     time_limit_s = None if time_limit is None else parse_positive_duration(time_limit)
     if firmware is not None and dask is not None:
         raise UsageError("--firmware: not with --dask, whose workers run the firmware that is installed on them")
@@ -119,7 +121,7 @@ def explore(
             seeds_to_try(first_seed, last_seed, are_seeds_given, time_limit_s),
             rig,
             jobs=jobs,
-            time_limit_s=time_limit_s,
+            time_limit_s=time_limit_s and max(time_limit_s / 2, time_limit_s - (time.monotonic() - started_s)),
             stop_at_first=not collect_all,
             progress=report_progress,
             dask_address=dask,
@@ -172,10 +174,10 @@ def exploration_to_json(
     document["acted"] = dict(sorted(result.acted.items()))
     document["limits"] = dict(sorted(result.limits.items()))
     document["demands"] = result.demands.to_json()
-    del document["novelty"]
+    del document["novelty"], document["reached"]
     document["coverage"] = result.novelty.to_json()
     for entry in (*document["violations"], *document["unknown"], *document["errors"]):
-        del entry["met"], entry["limits"]
+        del entry["met"], entry["limits"], entry["reached"]
         entry["replay"] = format_replay_command(campaign, rig, entry["seed"], image)
     return document
 
@@ -206,9 +208,8 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
         console.print(f"         {format_replay_command(campaign, rig, trial.seed, image)}")
     for name, count in result.checks_unknown.most_common():
         example = next(trial for trial in result.unknown if name in trial.unknown)
-        console.print(
-            styled_text("unknown", "yellow"), f" {count} by {name}, such as seed {example.seed}: {example.detail}"
-        )
+        reason = example.reasons.get(name, example.detail)
+        console.print(styled_text("unknown", "yellow"), f" {count} by {name}, such as seed {example.seed}: {reason}")
     warn_if_nondeterministic(result)
     for warning in list_warnings(result):
         console.print(styled_text("warning", "yellow"), f" {warning}")
@@ -223,11 +224,21 @@ def print_exploration_result(result: ExplorationResult, campaign: str, rig: str,
     if result.ended != "first violation":  # a bug ends the search early, so the curve would be meaningless
         for line in plot_ascii_curve(result.novelty.curve, "seeds", "states"):
             console.print(line)
-        if unreached_limits := sorted(name for name, count in result.limits.items() if count == 0):
-            console.print(f"limits in the firmware that no seed reached: {', '.join(unreached_limits)}")
-        if unmeasured_count := list(result.limits.values()).count(None):
-            console.print(f"{unmeasured_count} of {len(result.limits)} limits cannot be measured; --json names them")
+        for sentence in result.unreached:
+            console.print(sentence)
+        if not result.reached or wants_all_checks():
+            _print_firmware_limits(result)
         console.print(result.novelty.format_advice())
+
+
+def _print_firmware_limits(result: ExplorationResult) -> None:
+    from ..protocols.registry import custom_protocols
+
+    counts = {name: count for name, count in result.limits.items() if not custom_protocols([name.partition(".")[0]])}
+    if unreached_limits := sorted(name for name, count in counts.items() if count == 0):
+        rich_console().print(f"limits in the firmware that no seed reached: {', '.join(unreached_limits)}")
+    if unmeasured_count := list(counts.values()).count(None):
+        rich_console().print(f"{unmeasured_count} of {len(counts)} limits cannot be measured; --json names them")
 
 
 def _describe_totals(result: ExplorationResult) -> str:
@@ -238,6 +249,7 @@ def _describe_totals(result: ExplorationResult) -> str:
         f" {format_count(len(result.violations), 'violation')},"
         f" {len(result.unknown)} unknown, "
         f"in {result.seconds:.1f} s ({seeds_per_s:.1f} a second); ended by: {result.ended}"
+        + (", which cut the last seed short" if result.is_last_seed_cut_short else "")
     )
 
 
@@ -252,8 +264,8 @@ def _fold_result(result: ExplorationResult, format_command: Callable[[int], str]
     if not result.violations:
         for text in describe_demand_counts(result.demands.to_json(), result.tried, "seed"):
             lines += layout.wrap("", text)
-        if limits := _list_own_unreached_limits(result):
-            lines += layout.wrap("", f"limits in your protocol that no seed reached: {', '.join(limits)}")
+        for sentence in result.unreached:
+            lines += layout.wrap("", sentence)
     lines += layout.wrap("", _describe_totals(result))
     verdict_text = f"{result.verdict.upper()} (campaign {result.campaign}, {format_count(result.tried, 'seed')})"
     lines += layout.wrap("", verdict_text, f"bold {VERDICT_COLOURS[result.verdict]}")
@@ -276,17 +288,10 @@ def _fold_findings(result: ExplorationResult, layout: Layout) -> list[Line]:
         lines += layout.label("", f"and {format_count(len(others), 'more seed')} (--all-checks lists them)")
     for name, count in () if result.violations else result.checks_unknown.most_common(MAX_FOLDED_SEEDS):
         example = next(found for found in result.unknown if name in found.unknown)
-        text = f"{name} could not tell in {format_count(count, 'seed')}, such as {example.seed}: {example.detail}"
+        reason = example.reasons.get(name, example.detail)
+        text = f"{name} could not tell in {format_count(count, 'seed')}, such as {example.seed}: {reason}"
         lines += layout.label("unknown", text, "yellow", MAX_FINDING_LINES)
     return lines
-
-
-def _list_own_unreached_limits(result: ExplorationResult) -> list[str]:
-    """A limit is named MODULE.CONSTANT, and a protocol's module has the protocol's name."""
-    from ..protocols.registry import PROTOCOLS, custom_protocols
-
-    own_modules = custom_protocols(list(PROTOCOLS))
-    return sorted(name for name, count in result.limits.items() if count == 0 and name.split(".")[0] in own_modules)
 
 
 def describe_settings(settings: Sequence[str]) -> str:
@@ -294,7 +299,9 @@ def describe_settings(settings: Sequence[str]) -> str:
 
 
 def list_warnings(result: ExplorationResult) -> list[str]:
-    warnings = []
+    from ..search.full_journals import describe_filling
+
+    warnings = [describe_filling(result.filling_requests)] if result.filling_requests else []
     if 2 * result.faultless > result.tried and not result.violations:
         warnings.append(
             f"{result.faultless} of {result.tried} seeds made no fault that had an effect, so they tested little;"
@@ -324,10 +331,12 @@ def rerun_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: b
     """Reruns the variation that `explore` generates for this seed, stores it as a run, and prints the result."""
     from .. import runner as runner
     from ..execution.recording.rerun_command import CAMPAIGN_COPY
+    from ..protocols.user_code import discard_prints
     from ..search.assumptions import list_changed_settings
     from ..search.explore import draw_run_for_rig
 
-    variation = draw_run_for_rig(rig, campaign, seed)
+    with discard_prints():
+        variation = draw_run_for_rig(rig, campaign, seed)
     with LiveProgress() as progress:
         result = runner.run(
             variation.campaign, rig, seed, folder, progress=progress, weather=variation.noise, drawn=True

@@ -6,8 +6,11 @@ A search saves no runs. The note is kept in the user's cache, so that no folder 
 from __future__ import annotations
 
 import json
+import math
+import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -18,8 +21,11 @@ import click
 
 from ..errors import UsageError
 from ..util.disk_cache import cache_folder, store_in_cache
-from .common import RunFolderParamType
+from .common import RunFolderParamType, parse_positive_duration
 from .printing import echo_line
+
+DEADLINE_META_KEY = "brownout.deadline_s"
+MAX_WAIT_S = 1e6  # the system cannot wait for much longer
 
 
 def _locate_note() -> Path:
@@ -42,8 +48,8 @@ def forget_find() -> None:
         _locate_note().unlink()
 
 
-def _save_last_find() -> None:
-    """Does nothing if there is none, or a run has been made since."""
+def _save_last_find(time_limit_s: float) -> None:
+    """Saves that seed as a run. Does nothing if there is none, or a run has been made since."""
     from ..execution.recording.rerun_command import format_command
 
     try:
@@ -56,13 +62,42 @@ def _save_last_find() -> None:
     echo_line(f"find      {command}", err=True)
     # The search may have had other firmware, and a process can import only one.
     arguments = [sys.executable, "-m", "brownout", *note["arguments"], "--json"]
-    process = subprocess.run(arguments, capture_output=True, encoding="utf-8", errors="replace", check=False)
-    if note["newest_run"] == _name_newest_run():
+    try:
+        process = subprocess.run(
+            arguments, capture_output=True, encoding="utf-8", errors="replace", check=False, timeout=time_limit_s
+        )
+    except subprocess.TimeoutExpired:
+        _remove_unjudged_run(note["newest_run"])
+        reason = "it takes longer than the --time-limit"
+    else:
         reason = process.stderr.strip().rpartition("\n")[2]
+    if note["newest_run"] == _name_newest_run():
         raise UsageError(
-            f"the last failing seed of `explore` could not be run again ({reason}); name the folder of a run"
+            f"the last failing seed of `explore` could not be run again ({reason}); this saves it as a run: {command}"
         )
     forget_find()
+
+
+def _remove_unjudged_run(earlier_name: str) -> None:
+    """What a process that was ended has left would otherwise count as the latest run."""
+    from ..history.folder import VERDICT
+    from ..history.runs import DEFAULT_RUNS_FOLDER
+
+    name = _name_newest_run()
+    if name != earlier_name and not (DEFAULT_RUNS_FOLDER / name / VERDICT).exists():
+        shutil.rmtree(DEFAULT_RUNS_FOLDER / name, ignore_errors=True)
+
+
+def start_clock(context: click.Context, _parameter: click.Parameter, time_limit: str) -> str:
+    """The callback of an eager --time-limit, which also covers the repetition of a seed."""
+    if not context.resilient_parsing:
+        context.meta[DEADLINE_META_KEY] = time.monotonic() + parse_positive_duration(time_limit)
+    return time_limit
+
+
+def read_time_left_s(context: click.Context | None) -> float:
+    deadline_s: float = context.meta.get(DEADLINE_META_KEY, math.inf) if context else math.inf
+    return min(MAX_WAIT_S, max(0.0, deadline_s - time.monotonic()))
 
 
 class RunOrFindParamType(RunFolderParamType):
@@ -72,5 +107,5 @@ class RunOrFindParamType(RunFolderParamType):
         from ..history.runs import LATEST
 
         if value == LATEST and not Path(LATEST).exists() and not (context and context.resilient_parsing):
-            _save_last_find()
+            _save_last_find(read_time_left_s(context))
         return super().convert(value, parameter, context)

@@ -43,6 +43,7 @@ def protocol(name: str, folder: Path | None, language: str | None = None) -> int
     _print_written_paths(written_paths)
     campaign = next(path for path in written_paths if path.suffix == ".toml")
     rich_console().print(f"run it    {format_shell_command('run', campaign, '--rig', 'sim', '--seed', 1)}")
+    rich_console().print(f"search    {format_shell_command('explore', campaign, '--time-limit', '1m')}")
     return 0
 
 

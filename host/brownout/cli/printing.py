@@ -15,9 +15,10 @@ import shlex
 import shutil
 import sys
 import textwrap
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, redirect_stdout
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TextIO
 
 import click
 
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
 NOTE_LABEL = "note      "
 MASK_KEY = "brownout.mask"  # in the `meta` of a command that quotes boards: the function that masks their secrets
+_reserved_streams: list[TextIO] = []  # one command may call another
 
 
 def echo_line(text: object, *, err: bool = False, end: str = "\n", raw_prefix: str = "") -> None:
@@ -52,11 +54,23 @@ def print_path(path: Path | str) -> None:
         click.echo(os.fsencode(path))
 
 
+@contextmanager
+def reserve_stdout_for_json() -> Iterator[None]:
+    """Only `print_json` reaches standard output. All else, such as a user's prints, goes to standard error."""
+    _reserved_streams.append(sys.stdout)
+    try:
+        with redirect_stdout(sys.stderr):
+            yield
+    finally:
+        _reserved_streams.pop()
+
+
 def print_json(document: Any) -> None:
-    is_utf8 = (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"  # if not, escape non-ASCII letters
+    stream = _reserved_streams[0] if _reserved_streams else sys.stdout
+    is_utf8 = (stream.encoding or "").lower().replace("-", "") == "utf8"  # if not, escape non-ASCII letters
     text = json.dumps(document, indent=2, ensure_ascii=not is_utf8)
     # Control characters can occur only inside strings, where JSON has an escape for each of them.
-    click.echo(CONTROL_SEQUENCE_PATTERN.sub(lambda match: f"\\u{ord(match[0]):04x}", text))
+    click.echo(CONTROL_SEQUENCE_PATTERN.sub(lambda match: f"\\u{ord(match[0]):04x}", text), stream)
 
 
 def print_result(as_json: bool, document: Any, text_output: Iterable[str] | Callable[[], object]) -> None:

@@ -81,6 +81,7 @@ def run_on_virtual_boards(campaign: str, **options: Any) -> int:
     """Does what `brownout run CAMPAIGN --rig virtual` does. options: the parameters of `run` that differ."""
     assert run.callback is not None
     defaults = {"firmware": None, "trust_switches": False, "force": False, "live": False, "live_port": 0}
+    defaults |= {"no_search": True}
     exit_code: int = run.callback(campaign=(campaign,), rig_name="virtual", **(defaults | options))
     return exit_code
 
@@ -136,6 +137,11 @@ def run_on_virtual_boards(campaign: str, **options: Any) -> int:
     multiple=True,
     help="Override a setting of the campaign file, written as TABLE.KEY=VALUE, such as campaign.voters=3. May be "
     "repeated.",
+)
+@click.option(
+    "--no-search",
+    is_flag=True,
+    help="Leave out the check `search`, which searches a protocol of your own for bugs in the simulator.",
 )
 @click.option(
     "--outage",

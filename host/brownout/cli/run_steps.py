@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import secrets
-import sys
-from collections.abc import Sequence
-from contextlib import nullcontext, redirect_stdout
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -55,6 +53,7 @@ class RunOptions:
     outages: tuple[str, ...] = ()
     resume: bool = False
     afresh: bool = False
+    no_search: bool = False
 
     @property
     def is_series(self) -> bool:
@@ -71,12 +70,10 @@ class RunCommand:
         from .expectations import Expectations
         from .news import NewsPrinter
 
-        # A user's protocol may print, both when it is loaded and when it is simulated.
-        self._protect_json = redirect_stdout(sys.stderr) if options.as_json else nullcontext()
-        with self._protect_json:
-            self._campaigns = {name: load_campaign_with_settings(name, options.settings) for name in options.campaign}
+        self._campaigns = {name: load_campaign_with_settings(name, options.settings) for name in options.campaign}
         self._rig = self._load_rig()
         self._campaigns = {name: self._apply_options(campaign) for name, campaign in self._campaigns.items()}
+        self._run_functions = {name: self._choose_run_function(one) for name, one in self._campaigns.items()}
         self._seeds = self._choose_seeds()
         self._print_warnings()
         self._expectations = Expectations()
@@ -98,6 +95,14 @@ class RunCommand:
 
             campaign = select_outage(campaign, *options.outages)
         return campaign
+
+    def _choose_run_function(self, campaign: Campaign) -> Callable[..., RunResult]:
+        from .. import runner
+        from ..search.searched_run import SearchedCampaign, is_search_due
+
+        if is_search_due(campaign) and not self._options.no_search:
+            return SearchedCampaign(campaign).run
+        return partial(runner.run, campaign)
 
     def _load_rig(self) -> Rig:
         from .. import load_rig
@@ -194,17 +199,13 @@ class RunCommand:
         self._exit_code = EXIT_CODES[self._single_result.verdict]
 
     def _run_once(self, name: str, seed: int) -> RunResult:
-        from .. import runner
-
         options, campaign = self._options, self._campaigns[name]
         has_news = not self._rig.place.imports_firmware or campaign.duration_s >= MIN_SIMULATED_NEWS_S
         with (
-            self._protect_json,
             LiveProgress() as progress,
             announce_interrupt(HEALING_NOTICE, progress),
         ):
-            result = runner.run(
-                campaign,
+            result = self._run_functions[name](
                 self._rig,
                 seed,
                 options.folder,

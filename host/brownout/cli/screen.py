@@ -72,6 +72,11 @@ def is_screen_folded() -> bool:
     return sys.stdout.isatty() and not (options.get(PLAIN_META_KEY) or options.get(ALL_CHECKS_META_KEY))
 
 
+def wants_all_checks() -> bool:
+    context = click.get_current_context(silent=True)
+    return bool(context and context.meta.get(ALL_CHECKS_META_KEY))
+
+
 def print_lines(lines: Sequence[Line]) -> None:
     console = rich_console()
     for text, style in lines:

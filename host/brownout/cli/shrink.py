@@ -18,14 +18,16 @@ import click
 from click.core import ParameterSource
 
 from ..errors import RigError, UsageError
+from ..history.search_record import find_counterexample
 from ..util.atomic_write import write_text
+from ..util.deadline import TimeIsUp, interrupt_at
 from ..util.outputs import require_output, write_output
 from ..util.plurals import format_count
 from ..util.processor_time import read_processor_s
 from .common import FOLDER, PATH, json_option, parse_positive_duration, plain_option, warn_of_idle_options
 from .consent import trust_code_option
 from .firmware import prepare_to_execute, recorded_firmware_source
-from .last_find import RunOrFindParamType
+from .last_find import RunOrFindParamType, read_time_left_s, start_clock
 from .printing import echo_line, print_result, rich_console
 from .progress import LiveProgress
 from .screen import SCREEN_LINES
@@ -40,6 +42,7 @@ if TYPE_CHECKING:
     RunOnRig = Callable[[Campaign, int], list[CheckDocument]]  # takes a seed
 
 DEFAULT_TIME_LIMIT = "5m"
+GRACE_S = 1.0  # a simulation that has begun may take so much longer than the time limit
 LONGER_FACTOR = 6  # for the time limit of a command that finishes the shrinking
 SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
 
@@ -60,7 +63,9 @@ SUMMARY_LINES = 6  # of the last screen, besides the story and the failure rates
     metavar="TIME",
     default=DEFAULT_TIME_LIMIT,
     show_default=True,
-    help="Stop after this time with the smallest campaign so far. Counting its failures may take a tenth more.",
+    is_eager=True,
+    callback=start_clock,
+    help="Stop after this time with the smallest campaign so far. A run on --rig that has begun is finished.",
 )
 @click.option(
     "--verify",
@@ -117,6 +122,7 @@ def shrink(
     On success the exit code is 1 (invalid), because the reduced campaign still fails the check. It is 2 if the
     failure cannot be reproduced.
     """
+    run = find_counterexample(run) or run  # the run itself has passed then
     prepare_to_execute(run, recorded_firmware_source(run) or firmware)
     from ..config.rig.file import load_rig
     from ..shrinking.explicit import read_failed_run
@@ -133,9 +139,13 @@ def shrink(
     _reject_source_conflicts(file.parent, recorded_run.plan_json.get("sources", {}))
     run_on_rig = partial(_run_once, rig=rig, folder=folder, firmware=firmware)
     job = _ShrinkJob(recorded_run, file, target)
+    options = {"--rig": target and rig_name, "--check": check, "--firmware": firmware, "--out": file}
+    started_s, left_s, result = read_processor_s(), read_time_left_s(click.get_current_context()), None
     try:
-        started_s = read_processor_s()
-        result = job.run(check, time_limit_s, run_on_rig)
+        with suppress(TimeIsUp), interrupt_at(None if target else time.monotonic() + left_s + GRACE_S):
+            result = job.run(check, left_s, run_on_rig)
+        if result is None:
+            return _report_cut_short(job, file, _format_longer_command(run, options, time_limit_s), as_json)
         result = replace(result, processor_seconds=read_processor_s() - started_s)
         verified = _verify_on_rig(file, result.check, recorded_run.violated_checks, verify, rig_name, run_on_rig)
     except KeyboardInterrupt as interrupt:  # a run on the rig says whether that is healed
@@ -144,9 +154,17 @@ def shrink(
     document = _shrink_result_to_json(result, file, rig_name, verified)
     finish = ""
     if result.ended == "time limit":
-        options = {"--rig": target and rig_name, "--check": check, "--firmware": firmware, "--out": file}
         finish = document["finish"] = _format_longer_command(run, options, max(time_limit_s, result.seconds))
     print_result(as_json, document, lambda: _print_shrink_result(result, run, file, rig_name, verified, finish))
+    return 1
+
+
+def _report_cut_short(job: _ShrinkJob, file: Path, finish: str, as_json: bool) -> int:
+    """The time limit has ended in the middle of a simulation."""
+    if not job.is_written:
+        raise UsageError(f"the --time-limit has ended before the failure was reproduced; give it more: {finish}")
+    lines = [f"written   {file}", "note      the time limit has cut the shrinking short", f"finish it {finish}"]
+    print_result(as_json, {"file": str(file), "ended": "time limit", "finish": finish}, lines)
     return 1
 
 

@@ -29,6 +29,7 @@ from ..history.absences import BEGAN_AT_KEY, RESUMES_KEY
 from ..history.manifest_rules import RunPhase
 from ..history.types import (
     Gap,
+    History,
 )
 from ..history.upgrade import FORMAT_KEY, RUN_FORMAT
 from ..util.durations import format_duration
@@ -125,6 +126,8 @@ class BaseSession:
         self.survey = RunSurvey(testbed, self.watch, testbed.last_facts)
         self.manifest: dict[str, Any] = self.initial_manifest()
         self.on_tick: Callable[[Any], None] = lambda _session: None  # called now and then during the campaign
+        # Whether the user's check fails on a record. Whoever will judge the run sets it, since a session cannot.
+        self.fails_own_check: Callable[[History], bool] = lambda _history: False
         self.gaps: list[Gap] = []
 
     def run(self) -> None:

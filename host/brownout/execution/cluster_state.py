@@ -23,7 +23,7 @@ PROPOSAL_IN_FLIGHT = "proposal in flight"
 # The kinds of event that callers wait for, besides the protocols' own (EVENT_ROLES). Most events of a run are ignored.
 TRACKED_EVENT_KINDS = frozenset(
     ("boot", "connected", "file", "described", "degraded", "handed_over", "adversary", "trapped", "member", "digest")
-) | {"rejected"}
+) | {"rejected", "metrics"}
 FOREIGN_CLUSTER = "foreign cluster"  # why a board rejects a message of another run; see firmware's core/node.py
 READY_TIMEOUT_S = 30.0  # from power-on until every board has reported that it is connected
 DIGEST_PERIOD_MS = 1000  # the default; a campaign may override it
@@ -168,6 +168,16 @@ class ClusterState:
         """Returns the board's last event of this kind (or category in EVENT_ROLES), unless it has restarted since."""
         event, boot = self._last_events.get((kind, board)), self._boot_events.get(board)
         return event if event is not None and boot is not None and event.boot == boot.boot else None
+
+    def find_most_journal_bytes(self) -> int:
+        """The size of the fullest journal, as the boards have last reported it."""
+        with self._changed:
+            events = (self._last_event_in_boot("metrics", board) for board in self._boot_events)
+            return max((event.fields.get("journal_bytes", 0) for event in events if event is not None), default=0)
+
+    def has_any_restarted(self) -> bool:
+        with self._changed:
+            return any(event.boot > 1 for event in self._boot_events.values())
 
     def last_boot_event(self, board: str) -> BoardEvent | None:
         return self._boot_events.get(board)

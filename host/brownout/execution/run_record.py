@@ -59,6 +59,7 @@ class RunRecord:
         self.phase = RunPhase.STARTING
         self.resumption: Resumption | None = None
         self.is_open = True
+        self.faults: list[FaultRecord] = []  # those that this process has recorded
         self._recorder = recorder
 
     @staticmethod
@@ -79,6 +80,7 @@ class RunRecord:
         self._recorder.append_events(events)
 
     def append_fault(self, record: FaultRecord) -> None:
+        self.faults.append(record)
         self._recorder.append_fault(record)
 
     def append_operation_invoke(self, operation: Operation) -> None:
@@ -151,6 +153,7 @@ class FolderRecord(RunRecord):
         """On real boards, raises OSError in place of a fault that a resume would know nothing of."""
         # Healing after a crash needs only the first stage. Syncing the others would make the fault last longer.
         is_first_stage = record.stage is FaultStage.PLANNED
+        self.faults.append(record)
         self.folder.append_fault(record, sync=is_first_stage and self._has_lasting_faults)
         if is_first_stage and self._is_resumable:
             self.confirm()

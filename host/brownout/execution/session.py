@@ -27,7 +27,9 @@ from ..consistency.workloads.groups import group_operations, list_own_operations
 from ..contracts import Progress
 from ..errors import RigError
 from ..hardware.flashing.memory_limits import MEMORY_LIMITS_KEY, find_shared_limits, list_unmet_needs
+from ..hardware.transport.telemetry import MAX_EVENTS_IN_MEMORY
 from ..history.absences import BOOT_LIMITS_KEY
+from ..history.examination import split_off_examination
 from ..history.held_versions import find_height_fields
 from ..history.manifest_rules import RunPhase
 from ..history.reopening import iter_operations
@@ -38,9 +40,12 @@ from ..history.types import (
     EXAMINATION_KEY,
     FaultRecord,
     FaultStage,
+    History,
     Operation,
 )
+from ..protocols.check_file import CHECK, read_check_file
 from ..protocols.registry import (
+    custom_protocols,
     filter_protocols,
     protocols_reporting_digests,
     single_board_config,
@@ -49,6 +54,8 @@ from ..subject_table import SubjectPart
 from .base_session import WearingBoards
 from .clients import Workload
 from .ending.answer_log import AnswerLog
+from .ending.growth import BoardSizes, WeighableBoards, watch_growth
+from .ending.journal_room import JournalRoom
 from .ending.waits import ClosingWaits, find_agreement_limit_s, has_log, read_digest_period_ms
 from .examination import BoardRoles, ClosingExamination, describe_cluster, describe_deletion_test, is_examination_due
 from .faults.injector import FaultInjector
@@ -68,12 +75,19 @@ from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_
 RECALL_BATCH_SIZE = 1000
 EXAMINING = "final reads"  # the phase that `progress` is told of
 FURTHER_ROUND = "further round"
+FURTHER_LOAD_LENGTHS = 6  # a heal of that round and the end of the run take about so many times as long as its fault
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
 
 def cluster_id_for_seed(seed: int) -> int:
     """The cluster number of a run. It is in every message, so that boards can reject those of another run."""
     return seed % 0x7FFFFFFF + 1
+
+
+def _promises_to_keep_updates(plan: Plan) -> bool:
+    """The events of `holds` name no protocol, so one protocol that forgets exempts all."""
+    reporting = filter_protocols(lambda row: row.source and "holds" in row.source, plan.protocols)
+    return bool(reporting) and not filter_protocols(lambda row: row.forgets, reporting)
 
 
 class ClientsPart(SubjectPart):
@@ -93,6 +107,7 @@ class ClientsPart(SubjectPart):
 class RunSession(RuledSession):
     testbed: ReplicaTestbed
     workload: Workload
+    _journal_room: JournalRoom  # once the boards are up
 
     def __init__(
         self,
@@ -112,6 +127,7 @@ class RunSession(RuledSession):
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
         self._heal_watch: HealWatch | None = None
         self.answers = AnswerLog()
+        self._first_sizes: dict[str, BoardSizes] = {}  # before the campaign; only if the run is to watch for leaks
         self.prepare_closing()
 
     def prepare_closing(self) -> None:
@@ -141,6 +157,7 @@ class RunSession(RuledSession):
             **({DIGEST_CHANGES_KEY: list(digest_protocols)} if digest_protocols else {}),
             **({CONVERGING_KEY: converging} if converging else {}),
             **({"runs_as_written": True} if self.plan.workload.get("operations") else {}),
+            **({"keeps_updates": True} if _promises_to_keep_updates(self.plan) else {}),
             **({"has_short_vote": True} if has_log(self.plan) else {}),
         }
 
@@ -149,6 +166,17 @@ class RunSession(RuledSession):
             self._adopt_lowered_limits(self.manifest)
         self.testbed.telemetry.subscribe(self._roles.on_events)
         self._roles.on_events(self.testbed.telemetry.events())
+        self._journal_room = JournalRoom(self.plan, self.testbed)
+        if self._should_watch_growth and isinstance(self.testbed, WeighableBoards):
+            self._first_sizes = self.testbed.weigh_boards()
+
+    @property
+    def _should_watch_growth(self) -> bool:
+        """A search or a shrink has cut a brief run too short to show any."""
+        plan = self.plan
+        has_own_protocol = plan.program is None and bool(custom_protocols(plan.protocols))
+        is_whole = not (plan.workload.get("is_brief") or plan.steps)
+        return has_own_protocol and is_whole and "allow_degradation" not in plan.checks
 
     def wait_for_campaign_duration(self, start_ns: int) -> None:
         super().wait_for_campaign_duration(start_ns)
@@ -164,7 +192,9 @@ class RunSession(RuledSession):
             self._models.consume(self.workload.take_ended_operations())
 
     def start_watch(self) -> None:
-        measured_s = self.manifest.get("boot_s", 0.0)
+        # Simulated boards are not measured: they take the time that their settings give them.
+        simulated_ms = self.manifest.get("sim", {}).get("boot_ms", 0.0)
+        measured_s = self.manifest.get("boot_s", simulated_ms / 1e3)
         boot_limits_s = {board: self.rig.boots_within_s(board, measured_s) for board in self.testbed.names}
         self.watch.boot_limits_s = self.manifest[BOOT_LIMITS_KEY] = boot_limits_s
         self.watch.on_stall = self._campaign_clock.set_back  # so that the campaign gets all its time
@@ -211,6 +241,20 @@ class RunSession(RuledSession):
             clock.sleep(FINAL_READ_INTERVAL_S)
 
     def examine_boards(self, workload: Workload) -> None:
+        self._make_closing_examination(workload)
+        if self._first_sizes and isinstance(self.testbed, WeighableBoards):
+            self._watch_for_leak(self.testbed)
+
+    def _watch_for_leak(self, boards: WeighableBoards) -> None:
+        """The watch is a part of the closing examination, so that its time is in none of the run's metrics."""
+        from_ns = self.testbed.now_ns()
+        if leak := watch_growth(boards, self._first_sizes):
+            self.manifest["leak"] = leak
+        if self.testbed.now_ns() > from_ns:
+            self.manifest[EXAMINATION_KEY].setdefault("from_ns", from_ns)
+            self._waits.wait_for_missing_events()
+
+    def _make_closing_examination(self, workload: Workload) -> None:
         if not self.manifest[EXAMINATION_KEY]["is_due"] or self.manifest.get(NO_QUORUM_KEY):
             return
         self.progress(EXAMINING, 0, 1)
@@ -325,15 +369,20 @@ class RunSession(RuledSession):
         self.manifest.setdefault("further_from_ns", self.testbed.now_ns())
         self.record.write_manifest(self.manifest)
         self.outlast_mishaps(self._waits.wait_for_each_operation)
-        if self.workload.unserved.dead_names:
+        if self.workload.unserved.dead_names or not self.outlast_mishaps(self._waits.wait_for_busy_boards):
             return
         wait_for_boards = partial(self._wait_for_boards, injector)
         run_further_round(self._iter_affordable(heals), injector, heal_watch, wait_for_boards)
         self.progress(FURTHER_ROUND, len(heals), len(heals))
 
     def _iter_affordable(self, heals: Sequence[FurtherHeal]) -> Iterator[FurtherHeal]:
-        """The campaign has not asked for these faults, so a budget of power cuts leaves one out, and refuses no run."""
+        """The campaign has not asked for these faults, so a budget of power cuts leaves one out, and refuses no run.
+
+        Nor has it asked for their load, so the round ends before that can fill a journal.
+        """
         for index, heal in enumerate(heals):
+            if not self._waits.has_journal_room_for(FURTHER_LOAD_LENGTHS * max(1.0, heal.faults[0].for_s)):
+                return
             self.progress(FURTHER_ROUND, index, len(heals))
             testbed = self.testbed
             if self.rig.safety is None or not isinstance(testbed, WearingBoards) or testbed.can_afford(heal.faults):
@@ -374,6 +423,7 @@ class RunSession(RuledSession):
             self.workload,
             self._cluster,
             self.answers,
+            self._journal_room,
             self.manifest,
             self.progress,
             list_survivors=lambda: self._survivors,
@@ -384,12 +434,41 @@ class RunSession(RuledSession):
     def wait_for_progress(self) -> None:
         self._waits.wait_for_any_progress()
         self._waits.wait_for_each_operation()
+        self._waits.wait_for_busy_boards()
 
     def collect_final_events(self) -> None:
         """Waits until all boards have caught up and converged, and no missing event can still arrive."""
+        silent_from_ns = self.testbed.now_ns()
         self._has_converged = self._waits.wait_for_convergence(self._start_and_end.closing_calm_s)
         self._waits.wait_for_missing_events()
+        self._let_boards_settle(silent_from_ns)
         self.progress("collecting", 3, 3)
+
+    def _let_boards_settle(self, silent_from_ns: int) -> None:
+        """If the user's check would fail the boards now, they get the whole of `converge_within_s` in quiet."""
+        file = self.plan.checker
+        contents = read_check_file(file, self.plan.sources[file]) if file else None
+        if contents is None or CHECK not in contents.parts or contents.holds_at_once:
+            return
+        history = self._recall_history()
+        if history is not None and not self.fails_own_check(history):
+            return
+        until_ns = max(self.testbed.now_ns(), silent_from_ns + round(self.plan.checks["converge_within_s"] * 1e9))
+        if history is not None:
+            self.manifest["settling_ns"] = [silent_from_ns, until_ns]
+        self._waits.wait_until(until_ns)
+        self._waits.wait_for_missing_events()
+
+    def _recall_history(self) -> History | None:
+        """The record as it would be if the run ended now. None if it is too long for this process to have all of it."""
+        events = self.testbed.telemetry.events()
+        if len(events) >= MAX_EVENTS_IN_MEMORY or self._may_forget_operations or self.resumption is not None:
+            return None
+        ending = {"ended_ns": self.testbed.now_ns(), "finished": True}
+        manifest = self.manifest | self.survey.describe_so_far() | ending
+        operations, faults = list(self.workload.operations), list(self.record.faults)
+        history = History(operations, events, faults, self.survey.list_gaps(), manifest, self.plan.to_document())
+        return split_off_examination(history)
 
     def describe_boards(self) -> dict[str, Any]:
         """The boards' versions and firmware files, and the testbed's own entries."""

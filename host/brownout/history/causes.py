@@ -64,6 +64,7 @@ class FurtherShrunkSteps(TypedDict, total=False):
     has_other_arrivals: bool  # in its place, by earlier releases, which did not try that
     found_s: float  # when the rule broke, on the clock of `sentence`
     broken_s: float  # the same on the clock of the steps, if that was in the ending
+    is_at_end: bool  # the rule is broken in the boards' last state, although the check cites an earlier step
     abridged_from: int  # if the steps were too many to be told: how many lines they would have taken
     later_steps: list[ToldStep]  # what changed the failing boards in the ending
     lasting_kinds: list[str]  # of the run's faults that go on in the ending

@@ -119,6 +119,16 @@ class MissedHeal(TypedDict):
     waited_s: float
 
 
+class Leak(TypedDict):
+    """A board's memory or journal, which went on growing while the clients were silent."""
+
+    board: str
+    what: str
+    part: str  # of memory: the attribute or variable that grew most
+    bytes: list[int]  # before the campaign, when the silence began, and when it ended
+    silent_s: float
+
+
 class MessageStorm(TypedDict):
     board: str
     from_ns: int
@@ -155,6 +165,7 @@ class Manifest:
     operation_groups: Sequence[OperationGroup] = ()  # of a user's operations, if any of them says what it needs
     serving_boards: Mapping[str, Sequence[str]] = field(default_factory=dict)  # by operation, unless all serve it
     watched_operations: Sequence[str] = ()  # a user's operations that have to be served again after the last heal
+    keeps_updates: bool = False  # a user's protocol reports updates with `holds`, and does not say that it forgets
     weather: Entries = field(default_factory=dict)  # the simulator's random loss and delay
     sim: Entries = field(default_factory=dict)  # the times with which the simulator ran
     pace: str = ""  # says why the campaign was slowed down, if the boards' measured speed was the reason
@@ -174,6 +185,10 @@ class Manifest:
     further_from_ns: int | None = None  # when the further round began, and the metrics of the whole run end
     missed_heals: Sequence[MissedHeal] = ()
     healed_ns: Annotated[int | None, HEALED] = None
+    # The quiet that the boards got because the user's check had failed, as (from, until).
+    settling_ns: Annotated[Sequence[int] | None, HEALED] = None
+    # How many requests would fill a journal, if the run has made fewer than it had meant to for that reason.
+    filling_requests: int | None = None
     ended_ns: Annotated[int | None, CLOSED] = None
     paused_s: float = 0.0  # what was added to the plan for slow switches and boots
     waited_s: float = 0.0  # how long the campaign's clock stood still while faults waited for real boards
@@ -207,6 +222,7 @@ class Manifest:
     were_silent: bool = False  # simulated: no board has sent a message to another
     # By the `until` of the user's check; `not_begun` has the faults that were still to come.
     ended_early: Annotated[bool, HEALED] = False
+    leak: Annotated[Leak | None, HEALED] = None
     storm: MessageStorm | None = None  # it ended a brief run in the simulator
     trace_hash: str | None = None  # of all that happened in a simulation
 

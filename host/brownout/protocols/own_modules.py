@@ -9,6 +9,7 @@ a default argument, and that would also outlive a power cut. The firmware's own 
 
 from __future__ import annotations
 
+import ast
 import builtins
 import sys
 import threading
@@ -21,6 +22,7 @@ from typing import Any
 
 from brownout_node import core
 
+from .coverage import add_marks, is_recording, list_limit_names
 from .hooks import board_source
 from .registry import PROTOCOLS
 
@@ -48,7 +50,7 @@ def own_modules(
                 module.__package__ = core.__name__
                 if len(sources) > 1:
                     vars(module)["__builtins__"] = {**vars(builtins), "__import__": partial(_import_sibling, modules)}
-                exec(codes[name] if codes else _compile_protocol(name, source), vars(module))
+                exec(codes[name] if codes else _compile_protocol(name, source, is_recording()), vars(module))
             yield [*earlier, *modules.values()]
         finally:
             sys.modules.update(registered)
@@ -69,8 +71,15 @@ def _full_name(name: str) -> str:
 
 
 @lru_cache(MAX_CACHED_FILES)
-def _compile_protocol(name: str, source: str) -> CodeType:
-    return compile(board_source(f"{name}.py", source), f"{name}.py", "exec", dont_inherit=True)
+def _compile_protocol(name: str, source: str, has_marks: bool) -> CodeType:
+    file = f"{name}.py"
+    if not has_marks:
+        return compile(board_source(file, source), file, "exec", dont_inherit=True)
+    tree = ast.parse(source)
+    add_marks(file, tree, list_limit_names(tree))
+    # The appended code keeps its line numbers, which lie beyond those of the user's.
+    tree.body += ast.parse("\n" * source.count("\n") + board_source(file, source).removeprefix(source)).body
+    return compile(ast.fix_missing_locations(tree), file, "exec", dont_inherit=True)
 
 
 def _import_sibling(

@@ -80,6 +80,7 @@ class ProtocolInfo:
     same: bool = False  # all boards converge on the same state, judged by their digests
     full_mesh: bool = False  # it needs a link between every two boards, as all shipped ones but gossip do
     only_leader_answers: bool = False  # the other boards may ignore clients
+    forgets: bool = False  # it drops updates by design: they expire, are deleted, or live only in RAM
     progress_needs: str = ""  # one of PROGRESS_NEEDS; a user's protocol that does not say needs a majority
     # For searches.
     chance: bool = False  # the time to an answer depends on luck
@@ -389,18 +390,6 @@ def error_location(error: BaseException, file: str) -> str:
     """FILE:LINE of the innermost frame of the error's traceback that is in `file`; just FILE if there is none."""
     lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == file]
     return f"{file}:{lines[-1]}" if lines else file
-
-
-def user_code_location(error: BaseException) -> str | None:
-    """FILE:LINE of the innermost traceback frame that is in a user's protocol or check, or None.
-
-    Those files are recognised by their names: only they are compiled without a directory.
-    """
-    frames = [
-        frame for frame in traceback.extract_tb(error.__traceback__) if Path(frame.filename).name == frame.filename
-    ]
-    user_frames = [frame for frame in frames if frame.filename.endswith(".py")]
-    return f"{user_frames[-1].filename}:{user_frames[-1].lineno}" if user_frames else None
 
 
 _register_firmware_protocols()

@@ -16,6 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from ..checkers.custom import fails_own_check
 from ..config.campaign.file import Campaign
 from ..config.campaign.record_size import is_long_plan
 from ..config.campaign.recorded_tables import record_campaign
@@ -36,7 +37,7 @@ from .healing import heal_killed_runs
 from .identity import describe_identity
 from .judging import RunInterrupted, RunResult, check_and_write_report, judge_and_report, judge_if_broken_off
 from .last_run import IDENTITY_KEY, LastRun, find_last_run
-from .planning import PlannedRun, RunRequest, plan_run
+from .planning import PlannedRun, RunRequest, Search, plan_run
 from .repeating import repeat_run
 from .rig_secrets import list_rig_secrets
 
@@ -66,6 +67,8 @@ def run(
     stop_at_violation: bool = False,
     resume: bool = False,
     afresh: bool = False,
+    search: Search | None = None,
+    is_counterexample: bool = False,
 ) -> RunResult:
     """Runs one campaign. Raises UsageError or RigError until the boards are up; after that there is always a verdict.
 
@@ -79,6 +82,8 @@ def run(
     stop_at_violation: heal the rig and end the run as soon as a violation is found.
     resume: continue the rig's last run if it is an unfinished one of this campaign and seed, or else act as `afresh`.
     afresh: begin a run that can be resumed even after a power cut of this computer.
+    search: gives the result of the check `search`, once the run is over.
+    is_counterexample: a search has written the campaign, so its story may leave out steps.
 
     A campaign with `repeat` is run up to so many times, unless the run is named, drawn or can be resumed.
     On KeyboardInterrupt it heals the rig, keeps the folder with what was recorded, and raises the interrupt again.
@@ -97,6 +102,8 @@ def run(
         force=force,
         drawn=drawn,
         resume=resume or afresh,
+        search=search,
+        is_counterexample=is_counterexample or drawn,
     )
     conduct = _Conduct(course, on_news, stop_at_violation)
     if campaign.repeat > 1 and not (name or drawn or request.resume):
@@ -278,6 +285,7 @@ def _create_session(
     course = course or planned.subject.choose_session(planned.campaign, run_further)
     testbed = planned.subject.create_testbed(planned.rig, planned.make_setup(record.path))
     session = course(planned.plan, planned.rig, record, testbed, request.progress)
+    session.fails_own_check = fails_own_check
     # On Windows a file cannot be replaced while another process reads it.
     if IS_WINDOWS or planned.plan.subject.why_judged_at_end:
         session.watch.equipment_log.on_failure = partial(judging.tell_failure, session)

@@ -18,12 +18,14 @@ from ..execution.live_judging import LiveJudging
 from ..history.causes import CAUSES_FILE
 from ..history.checkpoint import RESUME_FOLDER
 from ..history.documents import read_manifest
-from ..history.folder import REPORT
+from ..history.folder import REPORT, RunFolder
 from ..history.manifest_rules import RunPhase
+from ..history.search_record import SEARCH_FILE, SearchRecord
 from ..history.verdict import VerdictDocument
 from ..output import report
 from ..util.tasks import report_task
 from ..util.time_limits import is_from_time_limit
+from ..verdicts.search_check import add_search_check
 from .planning import PlannedRun
 
 HEALED_NOTE = "the rig is healed: no fault is left"
@@ -59,6 +61,11 @@ def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | N
                 _write_causes(folder, planned, document)
         except KeyboardInterrupt:
             is_interrupted = True
+    if planned.request.search is not None and is_finished and not is_interrupted:
+        try:
+            document = _store_search_record(folder, planned.request.search(folder, document["verdict"] == "invalid"))
+        except KeyboardInterrupt:
+            is_interrupted = True
     if is_interrupted or not planned.plan.is_driven:  # otherwise its driver knows whether anybody will read it
         with report_task(progress, "writing the report"):
             report.write_report(folder)
@@ -67,6 +74,21 @@ def judge_and_report(planned: PlannedRun, folder: Path, judging: LiveJudging | N
     if is_interrupted:
         raise RunInterrupted(result)
     return result
+
+
+def add_search_record(folder: Path, record: SearchRecord) -> RunResult:
+    """For a run that has its verdict and its report."""
+    document = _store_search_record(folder, record)
+    report.write_report(folder)
+    return RunResult(folder, document["verdict"], document)
+
+
+def _store_search_record(folder: Path, record: SearchRecord) -> VerdictDocument:
+    run_folder = RunFolder(folder)
+    run_folder.write_json(SEARCH_FILE, record)
+    document = add_search_check(verdicts.load_verdict(folder), folder)
+    run_folder.write_verdict(document)
+    return document
 
 
 @contextmanager
@@ -107,7 +129,7 @@ def _write_causes(folder: Path, planned: PlannedRun, verdict: VerdictDocument) -
     from ..verdicts.streaming.stored import is_long_run
 
     plan, rig, request = planned.plan, planned.rig, planned.request
-    causes = find_causes(plan, rig, request.weather, verdict, read_manifest(folder), request.drawn)
+    causes = find_causes(plan, rig, request.weather, verdict, read_manifest(folder), request.is_counterexample)
     has_steps = causes is not None and "shrunk" in causes
     # The events of a long run may not fit in memory.
     if not has_steps and can_follow_steps(plan) and not is_long_run(folder):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import KW_ONLY, dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,11 +25,14 @@ from ..config.rig.file import Rig
 from ..contracts import Progress
 from ..errors import UsageError
 from ..execution.recording.firmware import is_imported, refuse_outdated
+from ..history.search_record import SearchRecord
 from ..labs.kinds import RunSetup, lab_kind_for
 from ..labs.run_part import RunPart
 
 if TYPE_CHECKING:
     from ..labs.simulated.network import NetworkNoise
+
+Search = Callable[[Path, bool], SearchRecord]  # takes the run's folder, and whether the run is invalid
 
 MIN_ESTIMATED_S = 300.0
 TOO_SLOW = "the gateway is too slow for this campaign, so the run may end unknown"
@@ -50,6 +54,8 @@ class RunRequest:
     force: bool
     drawn: bool
     resume: bool
+    search: Search | None = None
+    is_counterexample: bool = False
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import replace
 
 from ..config.campaign.file import Campaign
@@ -14,8 +15,8 @@ from .custom_protocols import custom_protocol_names, has_own_code, list_option_v
 
 RESTARTS = frozenset(kinds_where(lambda kind: bool(kind.power_effect))) - JOURNAL_LOSS_KINDS
 LOSSES, DELAYS = frozenset(("drop", "loss")), frozenset(("hold", "delay"))
-# To a protocol, the kinds of one family look alike.
-FAMILIES = (RESTARTS, LOSSES, DELAYS, frozenset(("split", "isolate", "link_flap", "one_way")))
+PARTITIONS = frozenset(("split", "isolate", "link_flap", "one_way"))
+FAMILIES = (RESTARTS, LOSSES, DELAYS, PARTITIONS)  # to a protocol, the kinds of one family look alike
 # The event loop reads these settings, but they reach a protocol only through one method.
 METHOD_BY_SETTING = {"tick_ms": "on_tick", "catch_up_early": "on_reachable"}
 
@@ -26,6 +27,14 @@ def list_excluded_kinds(campaign: Campaign) -> frozenset[str]:
     # A protocol that needs its links to work both ways may well survive a split.
     relatives = {kind for family in FAMILIES if family & (named - {"one_way"}) for kind in family}
     return named | (relatives - set(campaign.kinds))
+
+
+def list_foreign_kinds(campaign: Campaign, kinds: Sequence[str]) -> list[str]:
+    """Those of the kinds that look like none of the campaign's own faults."""
+    own_kinds = set(campaign.kinds).union(*(family for family in FAMILIES if family & set(campaign.kinds)))
+    if own_kinds & (PARTITIONS | LOSSES):  # both lose messages
+        own_kinds |= PARTITIONS | LOSSES
+    return [kind for kind in kinds if kind not in own_kinds]
 
 
 def drop_excluded_noise(noise: NetworkNoise, excluded: frozenset[str]) -> NetworkNoise:

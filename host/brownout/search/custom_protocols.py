@@ -21,6 +21,7 @@ from ..labs.simulated.runs import simulate
 from ..output.replay.engine import MemoryJournal
 from ..protocols.own_modules import own_modules
 from ..protocols.registry import PROTOCOLS, protocol_config_entries, single_board_config
+from ..protocols.user_code import is_own_error
 from .pace import ProtocolOptions as ProtocolOptions
 from .pace import is_time_option, logs_by_trial, make_calm_trial, observe_waits_ms
 
@@ -197,7 +198,9 @@ def _can_board_start(campaign: Campaign, options: ProtocolOptions) -> bool:
     try:
         with own_modules(config.protocols):
             Node(config, MemoryJournal({}, schema.JOURNAL_VALID), ("", "", bytes(8), ""))
-    except Exception:
+    except BaseException as error:
+        if not is_own_error(error):
+            raise
         return False
     return True
 

@@ -33,7 +33,10 @@ from ..labs.emulated import ChipSpec
 from ..labs.simulated import require_sim_spec
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
-from ..protocols.registry import single_board_config, user_code_location
+from ..protocols.coverage import record_coverage
+from ..protocols.registry import single_board_config
+from ..protocols.user_code import discard_prints, user_code_location
+from ..util.deadline import TimeIsUp, interrupt_at
 from ..util.processor_time import read_processor_s
 from .adversary.attack import Attack
 from .assumptions import list_changed_settings, pin_settings
@@ -45,16 +48,19 @@ from .custom_protocols import (
 )
 from .dask_workers import DaskWorkers
 from .first_tries import try_first
+from .full_journals import count_filling_requests
 from .limits import watch_limits
 from .novelty import CoverageGrowth
 from .outage_variations import draw_outage_campaign
 from .swarm import SwarmRun, draw_swarm_run
 from .themes import ADVERSARY_THEME, choose_theme
+from .unreached import describe_unreached, list_own_places
 from .workers import start_workers
 
 SEEDS_PER_TASK = 1  # seeds per task: sending a task is cheap, and small ones let a search stop soon
 UNREPEATED = "repetition"  # in place of a check's name, for a violation that its record did not repeat
 POLL_S = 0.5
+LAST_SEED_GRACE_S = 0.5  # a seed that has begun may take so much longer than the time limit
 THEME_PERIOD = 5  # with a user's code, one seed in so many has a theme in place of the adversary
 
 
@@ -87,6 +93,9 @@ class SeedResult:
     is_faultless: bool = False
     demands: Mapping[str, bool] = field(default_factory=dict)  # whether it has tested each
     missing_tests: tuple[str, ...] = ()  # the demands for whose sake alone it is unknown
+    reasons: Mapping[str, str] = field(default_factory=dict)  # by each of the checks in `unknown`
+    reached: frozenset[str] = field(default=frozenset(), repr=False)  # in a user's protocol (protocols/coverage.py)
+    filling_requests: int = 0  # so many have filled a journal
 
     @property
     def is_violation(self) -> bool:
@@ -117,6 +126,10 @@ class ExplorationResult:
     left_out: dict[str, str] = field(default_factory=dict)
     rollout_count: int = 0
     demands: DemandCounts = field(default_factory=DemandCounts, compare=False)
+    reached: Counter[str] = field(default_factory=Counter)  # place in a user's protocol -> the seeds that reached it
+    unreached: list[str] = field(default_factory=list)  # sentences about a user's protocol
+    filling_requests: int = 0  # the fewest that have filled a journal; 0 if none was full
+    is_last_seed_cut_short: bool = False  # by the time limit
 
     @property
     def verdict(self) -> str:
@@ -133,13 +146,15 @@ class ExplorationResult:
         self.redrawn += result.is_redrawn
         self.left_out |= result.left_out
         self.rollout_count += result.rollout_count
+        self.reached.update(result.reached)
+        self.filling_requests = min(filter(None, (self.filling_requests, result.filling_requests)), default=0)
         self.acted.update(result.acted)
         self.demands.add_run(result.demands)
         for name, is_reached in result.limits.items():
             self.limits[name] = None if is_reached is None else (self.limits.get(name) or 0) + is_reached
         if result.met:  # empty if the run itself failed
             self.novelty.add_seed(result.met, self.seconds)
-            result = replace(result, met=frozenset(), limits={})
+            result = replace(result, met=frozenset(), limits={}, reached=frozenset())
         if result.is_violation:
             self.violations.append(result)
         elif result.verdict == "error":
@@ -177,11 +192,11 @@ def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     """Returns this seed's run as a campaign. What an adversary does is known only once it has been simulated."""
     find = try_first(campaign, rig, seed)
     if find.campaign is not None:
-        return SwarmRun(find.shorten() if find.shorten else find.campaign, NetworkNoise())
+        return SwarmRun(find.shorten().campaign if find.shorten else find.campaign, NetworkNoise())
     drawn = draw_seed(campaign, rig, seed)
     if isinstance(drawn, Attack) or _draws_own_options(campaign, rig):
         with suppress(RigError):  # boards that do not start fail in the same way when the campaign is run
-            drawn = _simulate_seed(campaign, drawn, rig, seed).drawn
+            drawn = simulate_seed(campaign, drawn, rig, seed).drawn
     return drawn if isinstance(drawn, SwarmRun) else SwarmRun(drawn.campaign, NetworkNoise(), drawn.campaign.duration_s)
 
 
@@ -231,12 +246,13 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     """Simulates and checks one seed. An error in Brownout itself becomes a verdict, so that other seeds continue."""
     started_s = read_processor_s()
     try:
-        find = try_first(campaign, rig, seed)
-        drawn = SwarmRun(find.campaign, NetworkNoise()) if find.campaign else draw_seed(campaign, rig, seed)
-        simulated, is_redrawn = find.simulated, False
-        with watch_limits(campaign.protocols) as limits:
-            if simulated is None:
-                drawn, simulated, is_redrawn = _simulate_seed(campaign, drawn, rig, seed)
+        with discard_prints(), record_coverage() as reached:
+            find = try_first(campaign, rig, seed)
+            drawn = SwarmRun(find.campaign, NetworkNoise()) if find.campaign else draw_seed(campaign, rig, seed)
+            simulated, is_redrawn = find.simulated, False
+            with watch_limits(campaign.protocols) as limits:
+                if simulated is None:
+                    drawn, simulated, is_redrawn = simulate_seed(campaign, drawn, rig, seed)
         reached_states = coverage_states(simulated.history)
     except UsageError:
         raise
@@ -248,7 +264,9 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         frame = traceback.extract_tb(error.__traceback__)[-1]
         detail = f"{traceback.format_exception_only(error)[-1].strip()} ({Path(frame.filename).name}:{frame.lineno})"
         return SeedResult(seed, "error", (), (), detail, read_processor_s() - started_s)
-    checks = simulated.checks
+    # The campaign as written has asked for its own load, but any other is the search's.
+    filling_requests = 0 if find.campaign else count_filling_requests(campaign, simulated.history)
+    checks = [] if filling_requests else simulated.checks
     violated_checks = tuple(check["name"] for check in checks if check["verdict"] == "invalid")
     inconclusive_checks = [check["name"] for check in checks if check["verdict"] == "unknown"]
     unknown_checks = tuple(name for name in inconclusive_checks if name != "faults")
@@ -258,6 +276,7 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
     is_cut_short = simulated.history.manifest.get("ended_early") and campaign.kinds and not acted
     if is_cut_short and deciding_check is None:
         unknown_checks, detail = ("faults",), "`until` ended the campaign before any fault had an effect"
+    reasons = {check["name"]: str(check["detail"]) for check in checks if check["name"] in unknown_checks}
     other_checks = [check for check in checks if check["name"] != "faults"]
     remedies = (check["earliest"]["remedy"] for check in checks if "earliest" in check)
     return SeedResult(
@@ -278,6 +297,9 @@ def try_seed(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         is_redrawn=is_redrawn,
         left_out=find.left_out,
         rollout_count=find.rollout_count,
+        reasons=dict.fromkeys(unknown_checks, detail) if is_cut_short and deciding_check is None else reasons,
+        reached=frozenset(reached),
+        filling_requests=filling_requests or find.filling_requests,
         demands=collect_demands(other_checks),
         missing_tests=() if is_cut_short else tuple(list_missing_tests(other_checks)),
         is_faultless=not acted and (isinstance(drawn, Attack) or drawn.noise.is_disabled),
@@ -294,7 +316,7 @@ def _draws_own_options(campaign: Campaign, rig: Rig) -> bool:
     return bool(custom_protocol_names(campaign)) and rig.place.imports_firmware
 
 
-def _simulate_seed(campaign: Campaign, drawn: Attack | SwarmRun, rig: Rig, seed: int) -> SeedRun:
+def simulate_seed(campaign: Campaign, drawn: Attack | SwarmRun, rig: Rig, seed: int) -> SeedRun:
     """If the drawn settings are to blame for a violation, the seed is drawn again with the user's own."""
     simulated = _simulate_drawn_run(drawn, rig, seed)
     if simulated.verdict == "invalid" and _draws_own_options(campaign, rig) and not shows_hang(simulated):
@@ -376,33 +398,49 @@ def explore_seeds(
         jobs = jobs or 1  # the chips of a single run already use all cores
     require_fault_support(substitute_unsupported_faults(campaign, rig, []), rig)
     exploration = ExplorationResult(campaign.name)
-    completed_seeds: list[int] = []  # the first seeds that ran to their end
     started_s = time.monotonic()
     job = SwarmJob(campaign, rig, stop_at_first, None if time_limit_s is None else started_s + time_limit_s)
+    is_check_due = check_repeatability and not campaign.subject.runs_in_this_process
     try:
         workers = DaskWorkers(job, dask_address, [(campaign, rig)]) if dask_address else start_workers(job, jobs)
-        with closing(workers):
+        with closing(workers), interrupt_at(job.deadline_s and job.deadline_s + LAST_SEED_GRACE_S):
             for batch in workers.results(_seed_batches(seeds, job)):
                 exploration.seconds = time.monotonic() - started_s
                 for result in batch:
                     exploration.add_seed_result(result)
-                completed_seeds = completed_seeds or [result.seed for result in batch if result.met]
+                    # The first seed is checked at once, since a time limit may leave no time for that afterwards.
+                    is_first_find = result.is_violation and len(exploration.violations) == 1
+                    if (
+                        is_check_due
+                        and result.met
+                        and not result.has_hang
+                        and (is_first_find or exploration.novelty.seeds == 1)
+                    ):
+                        _check_repeatability(exploration, campaign, rig, result.seed)
                 progress(exploration)
                 if stop_at_first and (exploration.violations or exploration.errors):
                     exploration.ended = "first violation" if exploration.violations else "error"
                     break
-        has_hang = any(result.has_hang for result in exploration.violations)
-        if check_repeatability and not campaign.subject.runs_in_this_process and completed_seeds and not has_hang:
-            seed = exploration.violations[0].seed if exploration.violations else completed_seeds[0]
-            exploration.unrepeatable = None if _is_repeatable(campaign, rig, seed) else seed
+    except TimeIsUp:
+        exploration.is_last_seed_cut_short = True
     except KeyboardInterrupt:
         exploration.ended = "interrupted"
     if exploration.ended == "all seeds" and job.deadline_s is not None and time.monotonic() >= job.deadline_s:
         exploration.ended = "time limit"
+    if exploration.reached and not exploration.violations:
+        exploration.unreached = describe_unreached(campaign, exploration.reached)
+    for place in list_own_places(campaign) if exploration.reached else ():
+        if place.name:
+            exploration.limits[f"{Path(place.file).stem}.{place.name}"] = exploration.reached[place.key]
     exploration.seconds = time.monotonic() - started_s
     exploration.excuse_untested_seeds()
     exploration.violations.sort(key=lambda result: result.seed)
     return exploration
+
+
+def _check_repeatability(exploration: ExplorationResult, campaign: Campaign, rig: Rig, seed: int) -> None:
+    if not _is_repeatable(campaign, rig, seed):
+        exploration.unrepeatable = seed
 
 
 def _is_repeatable(campaign: Campaign, rig: Rig, seed: int) -> bool:

@@ -2,7 +2,7 @@
 
 A limit is a module's constant `MAX_...` or `_MAX_...`. If the code compares with it, it is replaced during a run by an
 equal number that notices when the other side is as large. Limits that are passed on or stored cannot be measured in
-this way, since the replacement could get into a message.
+this way, since the replacement could get into a message. protocols/coverage.py watches those of users' protocols.
 """
 
 from __future__ import annotations
@@ -10,37 +10,19 @@ from __future__ import annotations
 import ast
 import re
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 from types import ModuleType
-from typing import Any
 
-from ..protocols.registry import PROTOCOLS
+from ..protocols.coverage import LIMIT_NAME, REACHED, WatchedLimit, list_limit_names
+from ..protocols.registry import custom_protocols
 
 PACKAGE = "brownout_node"
 BOARD_MODULES = ("replica", "core.node", "telemetry", "storage.journal")  # a board runs these whatever its protocols
 REPLACED_MODULE = f"{PACKAGE}.core.codec"  # simulated boards have a faster one
-LIMIT_NAME = re.compile(r"_?MAX_[A-Z0-9_]+")
 LIMIT_DEFINITION = re.compile(rf"\n({LIMIT_NAME.pattern}) = ")
-
-
-def _noticing(compare: Callable[[int, Any], bool]) -> Callable[[WatchedLimit, Any], bool]:
-    def method(self: WatchedLimit, other: Any) -> bool:
-        if int.__le__(self, other) is True:
-            self.is_reached = True
-        return compare(self, other)
-
-    return method
-
-
-class WatchedLimit(int):
-    is_reached = False
-    __lt__, __le__, __eq__, __ne__, __gt__, __ge__ = map(
-        _noticing, (int.__lt__, int.__le__, int.__eq__, int.__ne__, int.__gt__, int.__ge__)
-    )
-    __hash__ = int.__hash__
 
 
 @contextmanager
@@ -51,7 +33,7 @@ def watch_limits(protocols: Iterable[str]) -> Iterator[dict[str, bool | None]]:
     """
     modules = _find_modules(protocols)
     limits = [
-        (module, name, WatchedLimit(value))
+        (module, name, WatchedLimit.of(value, _qualify(module, name)))
         for module in modules
         for name in _find_limit_names(module)
         if type(value := getattr(module, name, None)) is int
@@ -61,12 +43,13 @@ def watch_limits(protocols: Iterable[str]) -> Iterator[dict[str, bool | None]]:
     }
     for module, name, limit in limits:
         setattr(module, name, limit)
+        REACHED.pop(limit.key, None)
     try:
         yield is_reached_by_name
     finally:
         for module, name, limit in limits:
             setattr(module, name, int(limit))
-            is_reached_by_name[_qualify(module, name)] = limit.is_reached
+            is_reached_by_name[limit.key] = REACHED.pop(limit.key, False)
 
 
 def _qualify(module: ModuleType, name: str) -> str:
@@ -74,7 +57,8 @@ def _qualify(module: ModuleType, name: str) -> str:
 
 
 def _find_modules(protocols: Iterable[str]) -> list[ModuleType]:
-    """The loaded modules of the firmware that boards with these protocols use."""
+    """The loaded modules of the firmware that boards with these protocols use. Each board has its own of a user's."""
+    protocols = [name for name in protocols if not custom_protocols([name])]
     pending = [f"{PACKAGE}.{name}" for name in (*BOARD_MODULES, *(f"core.{name}" for name in protocols))]
     modules: dict[str, ModuleType] = {}
     while pending:
@@ -96,22 +80,11 @@ def _find_imported_modules(module: ModuleType) -> list[str]:
 
 @cache
 def _read_source(module: ModuleType) -> str:
-    protocol = PROTOCOLS.data.get(module.__name__.rpartition(".")[2])
-    file = getattr(module, "__file__", None)  # the module that declares a program's operations has none
-    return (protocol and protocol.source) or (Path(file).read_text(encoding="utf-8") if file else "")
+    return Path(str(module.__file__)).read_text(encoding="utf-8")
 
 
 @cache
 def _find_limit_names(module: ModuleType) -> list[str]:
     """The limits that can be measured."""
     source = _read_source(module)
-    compared: set[str] = set()
-    passed_on: set[str] = set()
-    for parent in ast.walk(ast.parse(source)) if "MAX_" in source else ():
-        for child in ast.iter_child_nodes(parent):
-            if isinstance(child, ast.Name) and isinstance(child.ctx, ast.Load) and LIMIT_NAME.fullmatch(child.id):
-                if isinstance(parent, ast.Compare):
-                    compared.add(child.id)
-                elif not isinstance(parent, (ast.BinOp, ast.UnaryOp, ast.Slice)):
-                    passed_on.add(child.id)
-    return sorted(compared - passed_on)
+    return list_limit_names(ast.parse(source)) if "MAX_" in source else []

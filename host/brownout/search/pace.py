@@ -7,9 +7,8 @@ Each process makes a trial once. Must not know any particular protocol.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import redirect_stdout, suppress
+from contextlib import suppress
 from dataclasses import replace
-from io import StringIO
 from statistics import median
 
 from ..config.campaign.file import Campaign, FaultSpec
@@ -17,6 +16,7 @@ from ..config.campaign.planner import plan
 from ..config.rig.file import load_rig
 from ..errors import RigError, UsageError
 from ..labs.simulated.runs import simulate
+from ..protocols.user_code import discard_prints
 from .waits import WaitLog
 
 ProtocolOptions = Mapping[str, Mapping[str, int]]
@@ -61,7 +61,7 @@ def _run_trial(campaign: Campaign, options: ProtocolOptions, duration_s: float) 
         trial = replace(trial, faults=faults, timing={**TRIAL_TIMING, **campaign.timing})
         rig, log = load_rig("sim"), WaitLog(trial.sources)
         # Code that does not start with these options is reported by the run that needs them.
-        with suppress(RigError, UsageError), redirect_stdout(StringIO()):
+        with suppress(RigError, UsageError), discard_prints():
             simulate(plan(trial, rig, 1), rig, parts=log.make_factories, traced=False, checked=False, examined=False)
         logs_by_trial[key] = log
     return logs_by_trial[key]

@@ -181,9 +181,10 @@ def fewest_voters(campaign: Campaign) -> int:
 
 
 def names_boards(campaign: Campaign) -> bool:
-    """Whether a run must keep all boards, because listed operations, links or churn name them."""
+    """Whether a run must keep all boards, as when listed operations, links or churn name them."""
     has_listed_links = campaign.network is not None and campaign.network.links
-    return bool(campaign.workload.operations or campaign.churn or campaign.names or has_listed_links)
+    is_named = campaign.workload.operations or campaign.churn or campaign.names or has_listed_links
+    return bool(is_named or campaign.keeps_boards)
 
 
 def short_check_limits(campaign: Campaign, timing: Mapping[str, int], faults: Sequence[FaultSpec]) -> CheckLimits:

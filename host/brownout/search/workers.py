@@ -11,6 +11,7 @@ import itertools
 import multiprocessing
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
@@ -94,6 +95,7 @@ class ProcessPoolWorkers:
 
 def _prepare_child(firmware: Path | None, lifeline: Connection) -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches every process on the terminal; the parent handles it
+    sys.stdout = sys.stderr  # standard output is for the parent's result, and not for what a user's code prints
     threading.Thread(target=_end_with_parent, args=(lifeline,), daemon=True).start()
     if firmware is not None:
         stack = ExitStack()

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import warnings
 from collections.abc import Mapping, Sequence
-from contextlib import redirect_stdout
 from dataclasses import replace
-from io import StringIO
 from typing import Any
 
 from ..checkers import check_to_json, find_violated_check
@@ -22,7 +20,7 @@ from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import DEGRADATION_CHECK, Check, History, Verdict
 from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
-from ..protocols.registry import user_code_location
+from ..protocols.user_code import discard_prints, user_code_location
 from .endings import Draft, iter_drafts
 from .last_inputs import list_last_inputs
 from .narration import Narrator
@@ -66,7 +64,7 @@ def find_causes(
     found = FurtherCauses()
     # The user's code may print, and may fail in any way on a shorter run. The run must still get its report.
     try:
-        with redirect_stdout(StringIO()), raise_gc_threshold():
+        with discard_prints(), raise_gc_threshold():
             found = _shrink_failure(plan, rig if rig.rung == "sim" else load_rig("sim"), noise, first["name"], is_drawn)
     except Exception as error:
         if not isinstance(error, RigError | UsageError) and user_code_location(error) is None:
@@ -157,8 +155,13 @@ def shorten_steps(campaign: Campaign, rig: Rig, seed: int, checks: Sequence[Chec
     return campaign if draft is None else replace(draft.campaign, name=campaign.name, source=campaign.source)
 
 
-def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float]) -> ShrunkSteps | None:
-    """None if they keep the rule, or are none. run_times_s: when the failed run took each, by label."""
+def tell_steps(
+    draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float], *, until_end: bool = False
+) -> ShrunkSteps | None:
+    """None if they keep the rule, or are none.
+
+    run_times_s: when the failed run took each, by label. until_end: the check is about the boards' last state.
+    """
     narrator = Narrator(draft.campaign)
     failure = trials.run(
         draft.campaign,
@@ -171,6 +174,7 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
         return None
     first = TimeConverter(failure.history).convert_times(check_to_json(failure.check)).get("first", {})
     proof, violation = first.get("proof", []), Violation.of(failure, trials.rule, first, has_ending=draft.needs_ending)
+    violation = violation.move_to_end(failure.history) if until_end else violation
     sentence = trials.rule.find_in(failure.check) or ""
     steps = narrator.tell(
         failure.history,
@@ -179,6 +183,11 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
         find_needed=ArrivalTrials(draft, trials, narrator, sentence).find_needed,
         max_lines=MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS,
     )
+    is_cited_too_early = draft.needs_ending and "at_s" in first and not failure.comes_after_steps and not until_end
+    if narrator.is_about_last_state or (is_cited_too_early and not violation.is_certain_at_once):
+        whole = tell_steps(draft._replace(needs_ending=True), trials, run_times_s, until_end=True)
+        if whole is not None:
+            return whole
     # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
     is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
     if not (steps or is_only_silence):
@@ -201,6 +210,8 @@ def tell_steps(draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float
         shrunk["found_s"] = first["at_s"]
         if violation.in_ending_s is not None:
             shrunk["broken_s"] = violation.in_ending_s
+    if until_end:
+        shrunk["is_at_end"] = True
     if narrator.abridged_from:
         shrunk["abridged_from"] = narrator.abridged_from
     return shrunk

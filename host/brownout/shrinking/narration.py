@@ -37,6 +37,8 @@ ORDER_S = 1e-6  # steps at one time are this far apart in the story, so that sor
 class Narrator(InputWatch):
     """Call `tell` after the trial that it has watched, and then `tell_ending` if that had one."""
 
+    is_about_last_state = False  # `tell` has found that no step breaks the rule, although the check cites one
+
     def tell(
         self,
         history: History,
@@ -84,8 +86,17 @@ class Narrator(InputWatch):
             self._ending_lines = _cut_after(self._ending_lines, self._breaking_line)
             return
         self._ending_lines, self._breaking_line = [], violation.find_line(self.lines)
-        if self._breaking_line is not None:
-            self.lines, self.ended_ns = _cut_after(self.lines, self._breaking_line), self._breaking_line.at_ns
+        if self._breaking_line is None:
+            return
+        # A check of the last state may cite a request that was handled rightly. The cause then comes after that.
+        earlier_lines = _cut_after(self.lines, self._breaking_line)
+        has_later_effects = any(map(self._has_effect, self.lines[len(earlier_lines) :]))
+        is_of_other_board = violation.rule.board not in ("", self._breaking_line.turn.board)
+        self.is_about_last_state = not violation.is_certain_at_once and (has_later_effects or is_of_other_board)
+        if self.is_about_last_state:
+            self._breaking_line = None
+        else:
+            self.lines, self.ended_ns = earlier_lines, self._breaking_line.at_ns
 
     def _list_untold_arrivals(self) -> list[Line]:
         told_ids = set(map(id, self._list_lines_worth_telling()))
@@ -183,6 +194,8 @@ class Narrator(InputWatch):
     def tell_ending(self) -> list[ToldStep]:
         """Each change of the failing boards after the steps, up to the violation."""
         changes = [line for line in self._ending_lines if self._has_effect(line) or self.list_own_changes(line)]
+        if self._violation.is_at_end:  # so long a time has many changes of no consequence, such as those of timers
+            changes = [line for line in changes if self._list_events(line) or self._describe_writes(line)]
         lines = self._fold_routine(changes)
         told = self._tell_entries(lines)
         for step in told:  # only the arrivals were watched

@@ -406,7 +406,7 @@ def _list_plainer_steps(step: Step) -> list[Step]:
         return [replace(step, late_ms=time_ms) for time_ms in _list_rounder_times(step.late_ms)]
     if step.power in (TORN, WIPED):
         return [Step(board=step.board, power=OFF, label=step.label)]
-    return [replace(step, older=0, sent_in=None, content=None)] if step.older else []
+    return [replace(step, older=0, sent_in=None, content=None)] if step.older and not step.request else []
 
 
 def _list_rounder_times(time_ms: float) -> list[float]:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from ..config.campaign.check_table import SAFETY_CHECKS
 from ..history.evidence_types import EvidenceType, evidence_type
+from ..history.types import History
 from .trials import BrokenRule, Failure
 from .watch import Line
 
@@ -26,6 +28,7 @@ class Violation:
     engine_ns: float
     in_ending_s: float | None  # its time on the clock of the steps, if the boards had to run freely after those
     has_deadline: bool
+    is_at_end: bool = False  # it lies in the boards' last state, whatever the check cites
 
     @classmethod
     def of(cls, failure: Failure, rule: BrokenRule, first: Mapping[str, Any], *, has_ending: bool) -> Violation:
@@ -44,6 +47,17 @@ class Violation:
             in_ending_s=at_s - manifest["steps"]["held_s"] if has_ending else None,
             has_deadline=any(evidence_type(entry) is EvidenceType.DEADLINE for entry in proof),
         )
+
+    def move_to_end(self, history: History) -> Violation:
+        """The same violation, as a state that the boards have not left by the end of the run."""
+        manifest = history.manifest
+        end_s = (manifest["ended_ns"] - manifest["began_ns"]) / 1e9 - manifest["steps"]["held_s"]
+        return replace(self, in_ending_s=end_s, has_deadline=True, is_at_end=True)
+
+    @property
+    def is_certain_at_once(self) -> bool:
+        """Whether no later step can have a part in it."""
+        return self.rule.check in (*SAFETY_CHECKS, "invariants")
 
     def cites_event_of(self, line: Line) -> bool:
         return any((line.turn.board, *event) in self.events for event in line.events)

@@ -78,6 +78,9 @@ def build_verdict(history: History, checks: list[Check], run: Run | None = None)
     if manifest.short_of_memory:
         note = f"{', '.join(manifest.short_of_memory)}: too little memory for the worst case, flashed by --force"
         document["notes"] = [*document.get("notes", ()), note]
+    if manifest.filling_requests:
+        note = f"about {manifest.filling_requests:,} requests would fill a journal, so the run has added fewer faults"
+        document["notes"] = [*document.get("notes", ()), f"{note} and requests of its own"]
     if manifest.untested_edit:
         document["notes"] = [*document.get("notes", ()), f"warning: {manifest.untested_edit}"]
     if manifest.trace_hash is not None:

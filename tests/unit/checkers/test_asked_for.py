@@ -22,7 +22,7 @@ DEMANDS = (*asked_for.DEMANDS, *demands.DEMANDS, CONSISTENCY_DEMAND)
 TABLES_OF_SETTINGS = "campaign timing bounds sites operation load network sim leading"
 SETTINGS = {
     "checks": "progress_within_s converge_within_s operations_at_least unjudged_faults_percent lost_boards_at_most"
-    " ranges reroute_within_s progress_needs unexplained_at_most allow_idle_faults allow_degradation",
+    " ranges reroute_within_s progress_needs unexplained_at_most allow_idle_faults allow_degradation search",
     "workload": "clients operations_per_s keys mix rumours_per_s deletes operation_timeout_s odd long_values full_s ebb"
     " spare_clients quiet_s is_brief until_served around_faults_per_s onset_per_s quiet_heals further_round",
     "program": "run folder speaks latency_ms topology operations store_bytes only_leader_answers declare",

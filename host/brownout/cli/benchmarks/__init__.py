@@ -5,7 +5,6 @@ A figure that misses its target stays in the table. This must not become a test,
 
 from __future__ import annotations
 
-import json
 import traceback
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -14,6 +13,7 @@ from rich.console import Console
 from rich.text import Text
 
 from ...errors import RigError, UsageError
+from ..printing import print_json
 from . import (
     catching_up,
     checking,
@@ -22,6 +22,7 @@ from . import (
     decision,
     etcd,
     finding,
+    first_run,
     flashing,
     fleet,
     flooding,
@@ -60,6 +61,7 @@ BENCHMARKS: BenchmarkTable = {
     "sim": simulator.measure,
     "own-firmware": own_firmware.measure,
     "search": finding.measure,
+    "first-run": first_run.measure,
     "reproduce": reproducing.measure,
     "flood": flooding.measure,
     "observe": observing.measure,
@@ -122,12 +124,6 @@ def main(
                 measurements += new_measurements
     finally:  # print the results so far after an interrupt too
         if as_json and (measurements or error_by_benchmark):
-            print(
-                json.dumps(
-                    measurements_to_json(measurements, machine_description)
-                    | ({"failed": error_by_benchmark} if error_by_benchmark else {}),
-                    indent=1,
-                ),
-                flush=True,
-            )
+            failures = {"failed": error_by_benchmark} if error_by_benchmark else {}
+            print_json(measurements_to_json(measurements, machine_description) | failures)
     return failure_code if error_by_benchmark else 0

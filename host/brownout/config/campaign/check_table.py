@@ -90,6 +90,10 @@ def _has_script(facts: RunFacts) -> object:
     return any(map(facts.manifest.get, ("script", "steps", "fails_in_simulator"))) or facts.plan.get("needs_chance")
 
 
+def _in_manifest(name: str) -> Callable[[RunFacts], object]:
+    return lambda facts: facts.manifest.get(name)
+
+
 def _has_workload_key(name: str) -> Callable[[RunFacts], object]:
     return lambda facts: facts.plan.get("workload", {}).get(name)
 
@@ -130,6 +134,8 @@ _CAMPAIGN_ROWS = (
     CheckRow("majority",        _declares_progress,                      Holds.IF_COMPLETE),
     CheckRow("sites",           lambda facts: facts.plan.get("sites"),   Holds.AT_END, Needs.EVERYTHING),
     CheckRow("digests",         _has_own_states,                         Holds.IF_COMPLETE),
+    CheckRow("updates",         _in_manifest("keeps_updates"),           Holds.AT_END),
+    CheckRow("leaks",           _in_manifest("leak"),                    Holds.AT_END),
     CheckRow("workload",        _has_workload_key("model"),              Holds.AT_END, Needs.OPERATIONS),
     CheckRow("availability",    _has_workload_key("availability"),       Holds.AT_END, Needs.OPERATIONS),
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -160,11 +160,17 @@ class CheckLimits:
     allow_idle_faults: bool = declare(BOOLEAN,
         "a run may be `valid` although a fault found nothing to act on, or a `[[wait]]` timed out. `shrink` sets "
         "it, because fixed code may no longer send the message that showed the bug", False)
-    allow_degradation: bool = declare(BOOLEAN,
-        "whether a run may be `valid` although a metric [grows over it](../guides/long-runs.md#degradation), as"
-        " memory does with a leak. If it is false, `run` and `sweep` have the check `degradation`, which needs 90 s"
-        " or more", True)
+    allow_degradation: bool | None = declare(BOOLEAN,
+        "whether a run may be `valid` although a metric [grows over it](../guides/long-runs.md#degradation). If it is"
+        " false, `run` and `sweep` have the check `degradation`, which needs 90 s or more. If it is not set, only a"
+        " [leak](rules.md#leaks) of your own protocol fails that check", None)
+    search: bool = declare(BOOLEAN,
+        "whether `brownout run` also makes [a short search](search.md#the-search-of-a-run) of your own protocol", True)
     # fmt: on
+
+    def to_json(self) -> dict[str, Any]:
+        """As a plan has them. The search is no part of a plan."""
+        return {name: value for name, value in asdict(self).items() if name != "search" and value is not None}
 
 
 @dataclass(frozen=True)
@@ -208,6 +214,7 @@ class Campaign:
     steps: tuple[Step, ...] = ()  # the host replays these first; all times count from their end
     leading: Leading | None = None
     is_driven: bool = field(default=False, compare=False, repr=False)  # Python code gives its steps as it runs
+    keeps_boards: bool = field(default=False, compare=False, repr=False)  # a search must not change their number
     outage_log: OutageLog = field(default_factory=OutageLog, compare=False, repr=False)  # `faults` has its faults too
     settings: Mapping[str, Any] = field(default_factory=dict, compare=False, repr=False)  # what `--set` has changed
 

@@ -34,7 +34,7 @@ MAX_WAIT_MS = 3_600_000
 KEYS_BY_ACTION = {
     "wait_ms": ((), ()),
     "gets": (("board", "sender"), ("older", "again")),
-    "request": (("board", "key"), ("value", "expected", "client", "again")),
+    "request": (("board", "key"), ("value", "expected", "client", "again", "older")),
     "power": (("board",), ("write", "byte")),
     "starts": (("board",), ()),
     "connects": (("board",), ()),
@@ -70,7 +70,8 @@ class Step:
     gets: str | None = declare(TEXT,
         "the board receives the newest undelivered message of this type from `sender`", None)
     sender: str | None = declare(TEXT, "the board that sent the message", None)
-    older: int = declare(integer_in(0, 1_000_000), "skips this many newer messages of that type", 0)
+    older: int = declare(integer_in(0, 1_000_000),
+        "skips this many newer messages of that type, or newer requests like the one that comes `again`", 0)
     request: str | None = declare(TEXT, "a client asks the board for this operation", None)
     key: str | None = declare(OPERATION_KEYS.keys["key"].type, "the request's key", None)
     value: str | None = declare(_VALUE, "the request's value; by default null", None)

@@ -254,7 +254,7 @@ def plan(campaign: Campaign, rig: Rig, seed: int) -> Plan:
         boards=boards,
         timing=dict(campaign.timing),
         workload=campaign.workload.to_json(),
-        checks=asdict(campaign.checks) | {"progress_needs": progress_needs(campaign)},
+        checks=campaign.checks.to_json() | {"progress_needs": progress_needs(campaign)},
         faults=faults,
         random_faults=tuple(
             fault.id for fault, draft in zip(faults, drafts, strict=True) if id(draft) in nemesis_identities

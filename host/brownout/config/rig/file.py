@@ -187,7 +187,7 @@ class Rig:
         measured_s: how long a boot has taken. Twice that is allowed, unless the rig file sets the board's limit.
         """
         if not self.boards:
-            return self.place.boot_timeout_s
+            return max(self.place.boot_timeout_s, 2 * measured_s)
         spec = self.board(board)
         return spec.boots_within_s or max(load_board_model(spec.model).boots_within_s, 2 * measured_s)
 

@@ -6,6 +6,7 @@ for it. Must not judge: the checks find a missed deadline in the record.
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -25,10 +26,12 @@ from ..quiet.heals import DEADLINE_MARGIN_S
 from ..replica_testbed import ReplicaTestbed
 from ..survivors import has_quorum
 from .answer_log import AnswerLog
+from .journal_room import JournalRoom
 
 POST_HEAL_LOAD_S = 2.5  # how long the load goes on after the last heal
 POST_HEAL_TRICKLE_S = 0.5  # a shorter wait, after a further round, or if the load is only a trickle after `full_s`
 COLLECT_TIMEOUT_S = 6.0  # a board sends an unacknowledged event again after 3 s
+LATE_REQUEST_S = 3.0  # a random load gets so long to ask a board once more after its deadline
 
 
 def has_log(plan: Plan) -> bool:
@@ -61,6 +64,7 @@ class ClosingWaits:
     workload: Workload
     cluster: Cluster
     answers: AnswerLog
+    journal_room: JournalRoom
     manifest: dict[str, Any]
     progress: Progress
     list_survivors: Callable[[], Sequence[str]]
@@ -142,16 +146,26 @@ class ClosingWaits:
 
     def _let_load_run_on(self, since_ns: int, has_closing_requests: bool) -> None:
         """The metrics of the last fault need some requests after it too."""
-        clock = self.testbed.clock
         has_had_aftermath = "further_from_ns" in self.manifest
         if self._list_protocols(lambda row: row.slow):
-            clock.sleep(POST_HEAL_LOAD_S)
+            self._sleep_under_load(POST_HEAL_LOAD_S)
         elif not has_closing_requests:
             is_short = has_had_aftermath or self.plan.workload.get("full_s")
-            clock.sleep(POST_HEAL_TRICKLE_S if is_short else POST_HEAL_LOAD_S)
+            self._sleep_under_load(POST_HEAL_TRICKLE_S if is_short else POST_HEAL_LOAD_S)
         if self.workload.plan.around_faults_per_s and not has_had_aftermath:
             elapsed_s = (self.testbed.now_ns() - since_ns) / 1e9
-            clock.sleep(max(0.0, AFTERMATH_S - elapsed_s))
+            self._sleep_under_load(max(0.0, AFTERMATH_S - elapsed_s))
+
+    def _sleep_under_load(self, duration_s: float) -> None:
+        if self.has_journal_room_for(duration_s):
+            self.testbed.clock.sleep(duration_s)
+
+    def has_journal_room_for(self, duration_s: float) -> bool:
+        """Whether the load may go on for so long. If not, the manifest notes how many requests would fill a journal."""
+        if self.journal_room.estimate_time_left_s() >= duration_s:
+            return True
+        self.manifest["filling_requests"] = self.journal_room.estimate_filling_count(self.answers.request_count)
+        return False
 
     def wait_for_each_operation(self) -> None:
         """Asks for each of a user's operations that was not served since the last heal, unless a script rules."""
@@ -168,6 +182,26 @@ class ClosingWaits:
         self.workload.unserved.ask(names, keys, float(plan.checks["progress_within_s"]) + DEADLINE_MARGIN_S)
         while self.workload.unserved.is_asking:
             self.testbed.clock.sleep(POLL_INTERVAL_S)
+
+    def wait_for_busy_boards(self) -> bool:
+        """Aims a random load at the boards that have served and now say `busy`. Returns whether all serve again."""
+        load = self.workload.plan
+        if not load.has_random_load or self.plan.steps or not self.plan.faults:
+            return True
+        names = {*self.cluster.own_operations}.intersection(self.manifest.get("watched_operations", ()))
+        due_ns = self._find_deadline_ns(self.plan.checks["progress_within_s"] + DEADLINE_MARGIN_S)
+        for turn in itertools.count():
+            refusals_ns = self.answers.list_busy_servers(names)
+            boards = [board for board in self.list_survivors() if board in refusals_ns]
+            is_overdue = any(refusals_ns[board] >= due_ns for board in boards)
+            if not boards or is_overdue or self.testbed.now_ns() >= due_ns + LATE_REQUEST_S * 1e9:
+                break
+            if not self.has_journal_room_for(LATE_REQUEST_S):
+                break
+            self.workload.prefer_board(boards[turn % len(boards)])
+            self.testbed.clock.sleep(POLL_INTERVAL_S)
+        self.workload.prefer_board(None)
+        return not boards
 
     # Equal states, once the clients are silent.
 
@@ -187,9 +221,20 @@ class ClosingWaits:
         if self._list_protocols(lambda row: row.holds):  # they report board-local state after each boot
             state.wait_for_account_reports(self.list_survivors(), limit_s)
         self._wait_for_own_digests(limit_s)
-        self._poll(lambda: False, calm_until_ns)
+        self._wait_for_lost_updates(limit_s)
+        self.wait_until(calm_until_ns)
         self.progress("collecting", 2, 3)
         return has_converged
+
+    def wait_until(self, until_ns: int) -> None:
+        self._poll(lambda: False, until_ns)
+
+    def _wait_for_lost_updates(self, limit_s: float) -> None:
+        """Boards may get an update back by themselves after a restart, as from a log that they apply again."""
+        if self.manifest.get("keeps_updates") and self.testbed.cluster_state.has_any_restarted():
+            agreement = self.get_agreement()
+            deadline_ns = self._find_deadline_ns(limit_s + DEADLINE_MARGIN_S)
+            self._poll(lambda: not agreement.is_own_update_nowhere(), deadline_ns)
 
     def _wait_for_shipped_digests(self, limit_s: float) -> bool:
         survivors, period_ms = self.list_survivors(), read_digest_period_ms(self.plan)

@@ -18,11 +18,11 @@ from ...consistency.workloads import operation_definition
 from ...consistency.workloads.groups import group_operations, list_own_operations
 from ...hardware.transport.mqtt import BrokerConnection, Connector
 from ...history.types import Operation, Outcome
-from ...protocols.operations import LOG_OPERATIONS
 from ...util.clock import Clock
 from ..request_gate import RequestGate
 from ..silent_boards import SilentBoards
 from .ignored_requests import IgnoredRequests
+from .outcomes import decide_outcome, learn_values, note_refusal
 from .slots import ClientPool, ClientSlot
 from .task import ClientTask
 from .wire import ClientReply, RequestFields, WireFormat
@@ -31,8 +31,6 @@ ATTEMPT_TIMEOUT_S = 1.5  # how long to wait for one board before asking another
 FINAL_READ_TIMEOUT_S = 10.0
 FINAL_READ_RETRY_S = 0.05
 MIN_RECORDED_DELAY_S = 1e-4  # an operation that starts later than planned by less than this is on time
-# These replies prove that nothing happened, but only if the request was sent once: an earlier try may have worked.
-REJECTION_STATUSES = ("busy", "expired", "full", "refused")
 OperationListener = Callable[[Operation], object]
 
 
@@ -360,31 +358,12 @@ class RequestLoop:
 
     def _handle_reply(self, pending: PendingOperation, reply: ClientReply) -> None:
         status = reply.status
-        if status in ("ok", "mismatch"):
-            if status == "ok" or self.wire.mismatch_shows_value:
-                self._update_last_value(pending, reply)
-            self._finish_operation(pending, Outcome.OK if status == "ok" else Outcome.FAIL, reply)
-        elif status in self.wire.passing_statuses and pending.slot.insists:
+        if status in self.wire.passing_statuses and pending.slot.insists:
             self._schedule_retry(pending, FINAL_READ_RETRY_S, self._send_request)  # until it gets a result
-        elif (
-            status == "stale"  # only reads get this, and they change nothing
-            or (status == "full" and reply.height)  # decided in the log, so it is the request's only outcome
-            or (status in REJECTION_STATUSES and pending.send_count == 1 and not pending.operation.repeated)
-        ):
-            self._finish_operation(pending, Outcome.FAIL, reply)
-        elif status not in ("busy", "refused"):
-            self._finish_operation(pending, Outcome.INFO, reply)
-        elif reply.board is not None and len(pending.operation.tried) == 1:
-            # The client waits on, as another copy may take effect. The record must show that this board did answer.
-            pending.operation.refused_by += (reply.board,)
-
-    def _update_last_value(self, pending: PendingOperation, reply: ClientReply) -> None:
-        operation = pending.operation
-        if operation.operation in LOG_OPERATIONS:
-            was_written = reply.status == "ok" and operation.operation != "get"
-            pending.slot.last_values[operation.key] = operation.value if was_written else reply.value
-        elif reply.value and self.operation_spec(operation.operation).amounts:
-            pending.slot.last_values[operation.key] = reply.value.partition(" ")[0]
+        elif (outcome := decide_outcome(pending.operation, status, reply.height, pending.send_count)) is not None:
+            self._finish_operation(pending, outcome, reply)
+        else:
+            note_refusal(pending.operation, reply.board)
 
     def _finish_operation(self, pending: PendingOperation, outcome: Outcome, reply: ClientReply) -> None:
         slot, operation = pending.slot, pending.operation
@@ -398,8 +377,8 @@ class RequestLoop:
         operation.answered = reply.board
         operation.finished_ns = None if outcome is Outcome.INFO else self.now_ns()
         operation.gave_up_ns = self.now_ns() if outcome is Outcome.INFO else None
-        if outcome is Outcome.OK and spec.learns is not None:
-            slot.last_values.update(spec.learns(operation))
+        if reply.status != "mismatch" or self.wire.mismatch_shows_value:
+            slot.last_values.update(learn_values(operation, spec))
         if self.on_complete is not None:
             self.on_complete(operation)
         self.ignored_requests.note_end(operation)

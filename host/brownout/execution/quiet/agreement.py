@@ -54,6 +54,7 @@ class ReplicatedState:
 
     def __init__(self) -> None:
         self.versions: dict[str, Versions] = defaultdict(dict)  # by board
+        self.newest: Versions = {}  # that any board has ever held
         self.awaited: Versions = {}
         self.given_up: dict[str, Versions] = {}  # board -> what it has failed to get by a deadline
         self.changed_ns = 0
@@ -62,6 +63,14 @@ class ReplicatedState:
         versions = self.versions[event.board]
         if key not in versions or versions[key] < version:
             versions[key], self.changed_ns = version, event.received_ns
+            self.newest[key] = max(version, self.newest.get(key, version))
+
+    def is_any_nowhere(self) -> bool:
+        """Whether the newest version of some key is on no board any more."""
+        return any(
+            all(key not in versions or versions[key] < version for versions in self.versions.values())
+            for key, version in self.newest.items()
+        )
 
     def await_newest(self, boards: Collection[str]) -> None:
         self.awaited = {}
@@ -148,6 +157,10 @@ class ReportedAgreement:
     def own_change_ns(self) -> int:
         """When a board last reported a new update of a user's protocol."""
         return self._states[OWN].changed_ns
+
+    def is_own_update_nowhere(self) -> bool:
+        with self._lock:
+            return self._states[OWN].is_any_nowhere()
 
     def can_watch(self) -> bool:
         has_digests = bool(self._digest_protocols) or self._cluster_state.has_digests

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -31,7 +32,7 @@ class LedWorkload(Workload):
     def prepare(self, steps: Sequence[Step]) -> None:
         self._led_slots: dict[int, ClientSlot] = {}  # by the id that the steps use
         self._latest_requests: dict[int, PendingOperation] = {}  # likewise
-        self._led_requests: dict[tuple[object, ...], PendingOperation] = {}
+        self._led_requests: dict[tuple[object, ...], list[PendingOperation]] = defaultdict(list)  # oldest first
         self.loop.connection = LedConnection()
         self.loop.pool.count_client_ids_from(1 + max(step.client for step in steps))
 
@@ -42,7 +43,9 @@ class LedWorkload(Workload):
         """Records the step's request, whose message the board is then to get. None if no client would send it."""
         assert step.request is not None and step.key is not None and step.board is not None
         loop, fields = self.loop, (step.request, step.key, step.value, step.expected)
-        if step.again and (pending := self._led_requests.get((step.client, *fields))):
+        twins = self._led_requests[step.client, *fields]
+        if step.again and twins:
+            pending = twins[max(0, len(twins) - 1 - step.older)]
             # A client that was told that nothing has happened does not ask again.
             if pending.operation.outcome is Outcome.FAIL and pending.operation.status != "mismatch":
                 return None
@@ -57,7 +60,8 @@ class LedWorkload(Workload):
         if loop.operation_spec(step.request).after not in ("", *slot.last_values):
             return None
         pending = loop.start_operation(slot, fields, [step.board], self.plan.operation_timeout_s)
-        self._latest_requests[step.client] = self._led_requests[step.client, *fields] = pending
+        self._latest_requests[step.client] = pending
+        twins.append(pending)
         return pending
 
     def take_reply(self, client: int, data: bytes) -> None:

@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Mapping
+from functools import cache
+from types import SimpleNamespace
 from typing import Any
 
-from brownout_node.storage.journal import format_genesis
+from brownout_node.storage.journal import Journal, format_genesis
 
 from ...errors import RigError, UsageError, extra_install_command
 
@@ -23,6 +25,13 @@ DISK_VERSION = 0x00020000  # a version that every MicroPython mounts
 MIN_BLOCKS = 8
 JOURNAL_BLOCKS = 32  # must match brownout_node.ports.common
 LITTLEFS_GEOMETRY = {"block_size": BLOCK_BYTES, "read_size": 32, "prog_size": 32, "cache_size": CACHE_BYTES}
+
+
+@cache
+def find_journal_capacity(block_count: int) -> int:
+    """The bytes of live records that a journal of so many blocks holds. The firmware's own class works that out."""
+    geometry = SimpleNamespace(readblocks=None, ioctl=lambda request, _block: {4: block_count, 5: BLOCK_BYTES}[request])
+    return int(Journal(geometry)._capacity)
 
 
 def _import_littlefs() -> Any:

@@ -28,6 +28,7 @@ from ...protocols.own_modules import copy_config, own_modules
 from ...protocols.programs.journal_store import STORE_ADDRESS, required_journal_bytes, unpack_records
 from ...protocols.programs.lines import ProgramError
 from ...protocols.programs.protocol import configured_store_bytes
+from ...protocols.user_code import is_own_error, user_code_location
 from . import SimSpec
 from .engine import SimEngine
 from .factories import BoardFactories
@@ -289,7 +290,7 @@ class SimBoard(PoweredBoard, Replica):
             self._unreadable_ms += UNSTEADY_MS
             self.engine.call_at(self.engine.now_ns + UNSTEADY_MS * 1_000_000, self._run_boot, generation, cause)
             return
-        except Exception as error:
+        except BaseException as error:
             self._handle_crash(error)
             return
         self._note_boot_time(str(node.boot))
@@ -310,14 +311,20 @@ class SimBoard(PoweredBoard, Replica):
         is_repeated = earlier_ns is None or earlier_ns <= self.last_output_ns
         self.boot_times_ns[boot] = None if is_repeated else self.engine.now_ns
 
-    def _handle_crash(self, error: Exception) -> None:
+    def _handle_crash(self, error: BaseException) -> None:
         """Records an uncaught error of the firmware and restarts the board, as main.py does."""
+        if not is_own_error(error):
+            raise error
         is_hung = isinstance(error, EndlessLoopError)
         if isinstance(error, ProgramError):
             message, trace = str(error), error.output
         else:
             frame = traceback.extract_tb(error.__traceback__)[-2 if is_hung else -1]  # the last is the watchdog's
-            message = f"{type(error).__name__}: {error} ({frame.filename.rpartition('/')[2]}:{frame.lineno})"
+            place = f"{frame.filename.rpartition('/')[2]}:{frame.lineno}"
+            if isinstance(error, Exception):
+                message = f"{type(error).__name__}: {error} ({place})"
+            else:
+                message = f"{type(error).__name__} ({user_code_location(error) or place})"
             trace = "".join(traceback.format_exception(error))
         is_hang = is_hung or (isinstance(error, ProgramError) and error.is_hung)
         self.crashes.append(Crash(self.name, self.engine.now_ns, message, trace, is_hang=is_hang))
@@ -430,7 +437,7 @@ class SimBoard(PoweredBoard, Replica):
             call(*arguments)
         except PowerLostError:
             self.power_off("power failed inside a flash operation")
-        except Exception as error:
+        except BaseException as error:
             self._handle_crash(error)
         else:
             return True
@@ -453,7 +460,8 @@ class SimBoard(PoweredBoard, Replica):
         """The digest of the protocol's state; None if the board is off, crashed or degraded, or has no digest."""
         if self.node is None or isinstance(self.node, Degraded):
             return None
-        digest: bytes = getattr(self.node.protocol(protocol), "digest", bytes)()
+        compute_digest, digest = getattr(self.node.protocol(protocol), "digest", bytes), bytearray()
+        self._try_firmware_call(lambda: digest.extend(compute_digest()))
         return digest.hex() if any(digest) else None
 
     # Inputs.
@@ -513,7 +521,7 @@ class SimBoard(PoweredBoard, Replica):
             return
         except _HaltedError:
             return
-        except Exception as error:
+        except BaseException as error:
             self._handle_crash(error)
             return
         if eventful is not None and self.node is not None:

@@ -61,7 +61,7 @@ def simulate_counterpart(campaign: Campaign, run_plan: Plan, firmware: Path | No
         for name, text in {**campaign.sources, "campaign.toml": format_campaign(campaign)}.items():
             Path(folder, name).write_text(text, encoding="utf-8")
         command = [sys.executable, "-m", "brownout", "run", str(Path(folder, "campaign.toml")), "--rig", "sim"]
-        command += ["--seed", str(seed), "--firmware", str(firmware), "--out", folder, "--json"]
+        command += ["--seed", str(seed), "--firmware", str(firmware), "--out", folder, "--json", "--no-search"]
         output = subprocess.run(command, capture_output=True, check=False).stdout
     return Counterpart.of(json.loads(output or "{}").get("checks", []))
 

@@ -19,6 +19,7 @@ from ...errors import UsageError
 from ...protocols.hooks import find_hook_use
 from ...protocols.observation_rules import ObservationRules
 from ...protocols.registry import MESSAGES, OPERATIONS, error_location
+from ...protocols.user_code import is_own_error
 from .engine import SimEngine
 from .rule_judge import Observation, RuleJudge
 
@@ -92,7 +93,9 @@ class Observer(RuleJudge):
             # A board that has lost its journal owes nothing to its past.
             has_past = node.condition == schema.JOURNAL_VALID
             self._take_observation(name, node.boot, new, (inputs, board.config.names), has_past=has_past)
-        except Exception as error:
+        except BaseException as error:
+            if not is_own_error(error):
+                raise
             self.outcome["error"] = self._rules.describe_error(error)
 
     # Calling `observe`.
@@ -113,7 +116,9 @@ class Observer(RuleJudge):
             state = _fingerprint(board, protocol) if is_thorough else None
             try:
                 values = protocol.observe()
-            except Exception as error:
+            except BaseException as error:
+                if not is_own_error(error):
+                    raise
                 location = error_location(error, f"{name}.py")
                 raise UsageError(f"{location}: observe raised {type(error).__name__}: {error}") from error
             if (

@@ -17,6 +17,7 @@ from ...history.observation_log import ObservationLog
 from ...history.rule_calls import RuleCallLog
 from ...protocols.observation_rules import Invariant, ObservationRules
 from ...protocols.reach import watch_variables
+from ...protocols.user_code import is_own_error
 from ...util.value_changes import describe_value_changes
 from .engine import SimEngine
 
@@ -133,7 +134,9 @@ class RuleJudge:
     def _run_rules(self, function: Callable[[], None]) -> None:
         try:
             function()
-        except Exception as error:
+        except BaseException as error:
+            if not is_own_error(error):
+                raise
             self.outcome.setdefault("error", self._rules.describe_error(error))
 
     # The rules.

@@ -15,11 +15,14 @@ from contextlib import contextmanager
 from types import FrameType
 from typing import Protocol
 
+from ...protocols.user_code import is_users_code
+
 OBSERVING_MODULES = ("brownout.labs.simulated.observer", "brownout.search.quick.cluster")
 STEP_MODULES = ("brownout_node.core.node", "brownout_node.hooks", *OBSERVING_MODULES)
 INTERVAL_S = 0.25
 LIMIT_S = 5.0  # a board is some hundred times slower than this machine
 LIMIT_AFTER_HANG_S = 0.5  # the verdict stands by then, and the other boards have the same code
+_limits_s: list[float] = []  # those that replace LIMIT_S for now
 
 # Ctrl-C can come between starting the timer and the code that stops it. Python drops its signal handlers while it
 # exits, so a timer that still runs would then kill the process.
@@ -37,11 +40,21 @@ class EndlessLoopError(Exception):
 
 
 @contextmanager
+def expect_endless_loop() -> Iterator[None]:
+    """For a search, which takes a long step only as a suspicion, and then confirms it. Neither need wait for long."""
+    _limits_s.append(LIMIT_AFTER_HANG_S)
+    try:
+        yield
+    finally:
+        _limits_s.pop()
+
+
+@contextmanager
 def interrupt_endless_loops(engine: CallCounter) -> Iterator[None]:
     if not hasattr(signal, "setitimer") or threading.current_thread() is not threading.main_thread():
         yield
         return
-    call_count, stuck_s, limit_s = -1, 0.0, LIMIT_S
+    call_count, stuck_s, limit_s = -1, 0.0, _limits_s[-1] if _limits_s else LIMIT_S
 
     def on_timer(_number: int, frame: FrameType | None) -> None:
         nonlocal call_count, stuck_s, limit_s
@@ -61,4 +74,6 @@ def interrupt_endless_loops(engine: CallCounter) -> Iterator[None]:
 
 
 def _is_in_node(frame: FrameType | None) -> bool:
-    return any(caller.f_globals.get("__name__") in STEP_MODULES for caller, _ in traceback.walk_stack(frame))
+    """A user's `digest` and rules are also called outside a step."""
+    callers = [caller for caller, _line in traceback.walk_stack(frame)]
+    return any(caller.f_globals.get("__name__") in STEP_MODULES or is_users_code(caller.f_code) for caller in callers)

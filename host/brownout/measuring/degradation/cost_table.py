@@ -10,18 +10,15 @@ from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import cache
-from types import SimpleNamespace
 from typing import Any, NamedTuple
 
 from brownout_node.core import schema
-from brownout_node.storage.journal import Journal
 
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.service.waiting import GOSSIP, LOG
 from ...checkers.analysis.stats.distribution import Duration
 from ...checkers.analysis.stats.interval_index import Span, subtract_spans
-from ...hardware.flashing.board_image import BLOCK_BYTES, JOURNAL_BLOCKS
+from ...hardware.flashing.board_image import JOURNAL_BLOCKS, find_journal_capacity
 from ...history.cost_readings import (
     TRAFFIC_WINDOW_NS,
     CostReading,
@@ -129,13 +126,6 @@ def count_journal_blocks(run: Run) -> int:
     return min(JOURNAL_BLOCKS, run.manifest.timing.get("journal_blocks", JOURNAL_BLOCKS))
 
 
-@cache
-def _find_journal_capacity(block_count: int) -> int:
-    """The bytes of live records that a journal of so many blocks holds. The firmware's own class works that out."""
-    geometry = SimpleNamespace(readblocks=None, ioctl=lambda request, _block: {4: block_count, 5: BLOCK_BYTES}[request])
-    return int(Journal(geometry)._capacity)
-
-
 def _list_calm_spans(run: Run) -> list[Span]:
     """The times of the campaign in which no fault, mishap or lack of processor time touched any board."""
     spans = [(from_ns + SETTLING_NS, min(until_ns, run.healed_ns)) for from_ns, until_ns in run.stretches.of_cluster]
@@ -239,7 +229,7 @@ class _PieceGatherer:
 
     def _list_readings(self) -> list[CostReading]:
         run, piece = self._run, self._run.piece
-        capacity = _find_journal_capacity(count_journal_blocks(run))
+        capacity = find_journal_capacity(count_journal_blocks(run))
         events = piece.select(run.of("metrics"))
         readings = [read_metrics_event(event, run.times.happened_ns(event), capacity) for event in events]
         readings += iter_simulated_readings(run.history.manifest, piece.from_ns, piece.until_ns)

@@ -28,6 +28,7 @@ from ...history.documents import read_manifest, read_plan
 from ...history.failed_test import FAILED_TEST
 from ...history.folder import FAULTS, MANIFEST, PLAN, REPORT, TRIALS_FOLDER, VERDICT
 from ...history.runs import SET_KEY
+from ...history.search_record import COUNTEREXAMPLE_FOLDER, SEARCH_FILE
 from ...history.stand_ins import TABLE_FILE
 from ...history.stored_program import PROGRAM_ARCHIVE, UNPACKED_FOLDER, pack_program, read_stored_program
 from ...history.upgrade import RECORDED_RIG_FILE_KEY
@@ -46,7 +47,7 @@ The folder {run}/project has the project. To run the test again on that copy:
 
     brownout run {run}/{campaign} --rig {rung} --seed {seed}
 """
-FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT, FAILED_TEST)  # only these and the logs can name folders
+FILES_WITH_PATHS = (MANIFEST, VERDICT, FAULTS, REPORT, FAILED_TEST, SEARCH_FILE)  # only they and logs name folders
 
 
 def export(run_folder: Path, output_path: Path, *, project: BundledProject | None = None) -> Path:
@@ -98,6 +99,7 @@ def _iter_files(folder: Path, project: BundledProject, original: Path) -> Iterat
         "lab",
         RESUME_FOLDER,
         TRIALS_FOLDER,
+        COUNTEREXAMPLE_FOLDER,
         "README.txt",
         *(UNPACKED_FOLDER, PROJECT_FOLDER),
         *([PROGRAM_ARCHIVE, CAMPAIGN_COPY] if project.is_withheld else []),

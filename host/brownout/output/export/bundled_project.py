@@ -11,6 +11,7 @@ from ...config.campaign.under_test import UnderTest
 from ...history.documents import read_manifest
 from ...history.folder import TRIALS_FOLDER, read_manifest_and_plan
 from ...history.runs import list_run_folders
+from ...history.search_record import find_counterexample
 from ...history.secret_forms import STAND_IN
 from ...history.stored_program import OPENED_FILES_KEY, PROGRAM_ARCHIVE, read_stored_program
 from ...util.toml_writer import format_toml_string
@@ -26,8 +27,9 @@ def is_inside(path: Path, folder: Path) -> bool:
 
 
 def list_own_folders(run: Path) -> list[Path]:
-    """That of the run, and then those of its trials."""
-    return [run, *sorted(trial for trial in list_run_folders(run / TRIALS_FOLDER) if is_inside(trial, run))]
+    """That of the run, and then those of its trials, or of the counterexample that its search has found."""
+    trials = sorted(trial for trial in list_run_folders(run / TRIALS_FOLDER) if is_inside(trial, run))
+    return [run, *trials, *filter(None, [find_counterexample(run)])]
 
 
 class BundledProject:

@@ -17,7 +17,7 @@ from ...history.types import History
 from ...history.verdict import VerdictDocument
 from ...measuring.degradation.slow_cases import MAX_FAULTS_IN_ORDER
 from ...measuring.metrics.fault_summary import pick_headline_figures
-from ..story import Story, tell_story
+from ..story import Story, read_story_of_search, tell_story
 from . import convergence, page, svg, timelines
 from .chart_files import LINE, Chart, Legend, write_chart_files
 from .curves import CURVE_STYLES
@@ -73,7 +73,7 @@ def build_long_run_context(folder: Path, run: Run, verdict: VerdictDocument, sto
     if recovery_context:
         write_chart_files(folder, name_recovery_charts(recovery_context) | trend_charts)
     return {
-        "bug": page.build_story_context(story, folder),
+        "bug": page.build_story_context(story or read_story_of_search(verdict, folder), folder),
         "recovery_context": recovery_context,
         "minute": draw_minute(folder, run, story) if story and run.since_s(run.ended_ns) > MIN_ZOOMED_RUN_S else None,
         "faults_before": _list_faults_before_violation(run, verdict, story),

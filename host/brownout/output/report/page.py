@@ -111,6 +111,7 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
     """For the macro `first_violation` of story.html."""
     if story is None:
         return None
+    folder = folder / story.subfolder
     has_many_faults = story.has_all_faults or any(step.is_aside for step in story.steps)
     steps = select_steps(story.steps, picture.MAX_CAUSAL_STEPS if has_many_faults else picture.MAX_STEPS)
     if story.is_shrunk:  # each of them is needed

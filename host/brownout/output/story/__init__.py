@@ -15,10 +15,11 @@ from typing import Any
 from ...checkers.analysis.run.first_violation import rank_violation
 from ...history import stored_sentences
 from ...history.causes import Causes, ShrunkSteps
-from ...history.documents import read_manifest, read_plan
+from ...history.documents import read_manifest, read_plan, read_verdict
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind, Remedy
 from ...history.folder import PLAN, TRIALS_KEY, read_faults
+from ...history.search_record import SEARCH_CHECK, find_counterexample
 from ...history.types import DEGRADATION_CHECK, History
 from ...history.verdict import FindingFields, VerdictDocument
 from .causes import add_path, build_last_changes, describe_enough_faults, read_causes, tell_fault
@@ -39,6 +40,7 @@ KIND_TITLES = {
 }
 # If the time limit of one of these checks runs out, the boards still differ.
 COMPARING_CHECKS = ("agreement", "digests", "final_values", "gossip")
+OWN_STEPS_HEADING = "the campaign's steps, as simulated boards take them"
 MAX_SMALL_CAMPAIGN_FAULTS = 8  # so many fit one screen
 MAX_REPORTED_RESTARTS = 3  # of those that changed an observed value, in a run without a trace
 MAX_CITED_FAULTS = 2  # besides the one before the violation
@@ -68,6 +70,7 @@ class Story:
     is_shrunk: bool = False  # its steps are those of a shorter run that breaks the same rule
     is_cut_short: bool = False  # the search for those steps has used up its time
     run_offence: Step | None = None  # then this is the offending step of the run itself
+    subfolder: str = ""  # of the run that it tells, if that is the counterexample of the run's search
     board_on_rig: str = ""  # what the rig calls `board`, if the story uses the names of the user's files
 
     @property
@@ -111,6 +114,9 @@ def read_story(verdict: VerdictDocument, folder: Path | None) -> Story | None:
     if folder is None:
         return tell_story(verdict, History([], [], [], [], {}, {}))
 
+    if (story := read_story_of_search(verdict, folder)) is not None:
+        return story
+
     # The faults of an outage test are in the folder of the trial that failed.
     first: Mapping[str, Any] = verdict.get("first") or {}
     trials = [trial["folder"] for trial in read_manifest(folder).get(TRIALS_KEY, ())]
@@ -120,9 +126,22 @@ def read_story(verdict: VerdictDocument, folder: Path | None) -> Story | None:
     return tell_story(verdict, History([], [], read_faults(source), [], read_manifest(source), plan), folder)
 
 
+def read_story_of_search(verdict: VerdictDocument, folder: Path) -> Story | None:
+    """The story of the counterexample, if the run has failed only by its search."""
+    first, counterexample = verdict.get("first"), find_counterexample(folder)
+    if first is None or first["check"] != SEARCH_CHECK or counterexample is None:
+        return None
+    if (story := read_story(read_verdict(counterexample), counterexample)) is None:
+        return None
+    heading = story.heading.replace(OWN_STEPS_HEADING, "these steps break the rule")
+    heading = "; ".join(filter(None, ("found by the search, not by the campaign's faults", heading)))
+    return replace(story, subfolder=counterexample.name, heading=heading)
+
+
 def tell_story(verdict: VerdictDocument, history: History, folder: Path | None = None) -> Story | None:
     """None if no check failed. history: needs no events and no operations. folder: the run's, for its causes."""
     failed = sorted((check for check in verdict["checks"] if check["verdict"] == "invalid"), key=rank_violation)
+    failed = [check for check in failed if check["name"] != SEARCH_CHECK or not folder]  # that is another run's story
     if not failed:
         return None
     summary: Mapping[str, Any] = verdict.get("first") or {}
@@ -201,7 +220,7 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
     """The sentence is that of the run, and the steps are the fewest that were found to break the same rule."""
     offence = next((step for step in story.steps if step.is_offence and step.at_s is not None), None)
     if history.plan.get("steps"):
-        story, heading = replace(story, when=""), "the campaign's steps, as simulated boards take them"
+        story, heading = replace(story, when=""), OWN_STEPS_HEADING
     else:
         # Among many faults, the last one before the violation says little.
         has_few_faults = len(list_fault_spans(history)) <= MAX_SMALL_CAMPAIGN_FAULTS

@@ -34,7 +34,9 @@ def build_shrunk_steps(
     """
     steps = _list_steps(shrunk, board_names, cite)
     broken_s = max([shrunk.get("broken_s", 0.0), *(step.last_s for step in steps)])
-    later_s = 0.0 if finding.at_s is None else round(round(finding.at_s, 3) - round(broken_s, 3), 3)
+    later_s = 0.0
+    if finding.at_s is not None and not shrunk.get("is_at_end"):  # otherwise the finding's time is not that of the end
+        later_s = round(round(finding.at_s, 3) - round(broken_s, 3), 3)
     steps = _list_steps(_move_steps(shrunk, later_s, finding.clock), board_names, cite)
     boards = (finding.board,) if finding.board else ()
     sentence = _restate_sentence(shrunk, finding).removeprefix(f"{finding.board} ")  # the line begins with that name

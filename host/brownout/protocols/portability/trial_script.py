@@ -165,7 +165,7 @@ def main():
         scenario = json.load(file)
     try:
         run_cluster(scenario)
-    except Exception as error:
+    except BaseException as error:  # a protocol may also end itself
         say("error")
         if hasattr(sys, "print_exception"):
             sys.print_exception(error)

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 from brownout_node.core import schema
 
-from ...execution.load.requests import REJECTION_STATUSES
+from ...execution.load.outcomes import decide_outcome, learn_values, note_refusal
 from ...execution.load.wire import STATUS_NAMES
 from ...history.types import Operation, Outcome
-from ...protocols.operations import LOG_OPERATIONS, ClientOperation, OperationContext
+from ...protocols.operations import ClientOperation, OperationContext
 
 STRANGER_STRIDE = 600  # far from the other clients, and a multiple of each number of boards
 
@@ -52,8 +52,10 @@ class Clients:
     def find_last_operation(self, client: int) -> Operation:
         return self.operations[self.latest[client][0]]
 
-    def draw_request(self, name: str, board: int, board_count: int, key_count: int, random: Random) -> Request:
-        """The next request of a client that is free to make it."""
+    def draw_request(
+        self, name: str, board: int, board_count: int, key_count: int, random: Random, key: str | None = None
+    ) -> Request:
+        """The next request of a client that is free to make it. key: instead of a generated one."""
         spec = self.specs[name]
         # Some data types promise something only to a client that always asks the same board.
         first, stride = (board - 1, board_count) if spec.stays else (0, 1)
@@ -63,7 +65,7 @@ class Clients:
             spec = self.specs[spec.after]
         count = sum(operation.operation == spec.name for operation in self.operations)
         context = OperationContext(random, client, number, key_count, seen, count)
-        key = spec.key(context)
+        key = key or spec.key(context)
         value, expected = (None if draw is None else draw(context, key) for draw in (spec.value, spec.expected))
         return Request(board, client, number, spec.name, key, value, expected)
 
@@ -81,20 +83,27 @@ class Clients:
             client += stride
         return client, 1
 
-    def draw_repeat(self, client: int, board: int) -> Request | None:
-        """The client's last request once more; None if that client would not send it."""
-        operation = self.find_last_operation(client)
+    def repeat(self, operation: Operation, board: int) -> Request | None:
+        """That operation's request once more, if possible to that board; None if its client would not send it."""
         spec = self.specs[operation.operation]
         if not spec.again or (operation.outcome is Outcome.FAIL and operation.status != "mismatch"):
             return None
         board = board if spec.elsewhere and not spec.stays else int(operation.board[1:])
         fields = operation.operation, operation.key, operation.value, operation.expected
-        return Request(board, client, operation.request, *fields)
+        return Request(board, operation.client, operation.request, *fields)
+
+    def find_operation(self, client: int, number: int) -> Operation:
+        return next(one for one in reversed(self.operations) if (one.client, one.request) == (client, number))
+
+    def count_newer_twins(self, request: Request) -> int:
+        """How many later requests of its client look just like it."""
+        later = (one for one in self.operations if one.client == request.client and one.request > request.number)
+        return sum((one.operation, one.key, one.value, one.expected) == request[3:] for one in later)
 
     def note_request(self, request: Request, at_ns: int) -> None:
         board, client, number, name, key, value, expected = request
-        if client in self.latest and self.find_last_operation(client).request == number:
-            if client in self.waiting:
+        if client in self.latest and self.find_last_operation(client).request >= number:
+            if client in self.waiting and self.waiting[client].request == number:
                 self.waiting[client].repeated = [(at_ns, f"b{board}")]
             return
         self.waiting[client] = Operation(client, client, number, name, key, value, expected, f"b{board}", at_ns)
@@ -106,21 +115,12 @@ class Clients:
         operation, status = self.waiting.get(client), STATUS_NAMES.get(status_code, "")
         if operation is None or operation.request != number:
             return
-        outcome = Outcome.OK if status == "ok" else Outcome.FAIL
-        # A refusal of one copy leaves open whether another has taken effect.
-        is_certain = status in ("ok", "mismatch", "stale") or (status == "full" and height)
-        if not is_certain and (operation.repeated or status not in REJECTION_STATUSES):
-            if status in ("busy", "refused"):
-                return
-            outcome = Outcome.INFO
+        if (outcome := decide_outcome(operation, status, height, send_count=1)) is None:
+            note_refusal(operation, f"b{board}")
+            return
         del self.waiting[client]
         operation.outcome, operation.status, operation.result, operation.height = outcome, status, value, height
         operation.answered, operation.finished_ns = f"b{board}", None if outcome is Outcome.INFO else at_ns
 
         index, seen = self.latest[client]
-        if operation.operation in LOG_OPERATIONS and status in ("ok", "mismatch"):
-            was_written = status == "ok" and operation.operation != "get"
-            seen = {**seen, operation.key: operation.value if was_written else value}
-        if outcome is Outcome.OK and (learn := self.specs[operation.operation].learns) is not None:
-            seen = {**seen, **learn(operation)}
-        self.latest[client] = index, seen
+        self.latest[client] = index, {**seen, **learn_values(operation, self.specs[operation.operation])}

@@ -17,6 +17,7 @@ from types import ModuleType
 from typing import Any
 
 from brownout_node.core import codec, schema
+from brownout_node.core.errors import MessageError
 from brownout_node.core.node import Node
 
 from ...config.campaign.file import Campaign
@@ -35,6 +36,8 @@ from ...protocols.digest_reports import reporting_code
 from ...protocols.hooks import START_KEY, find_hook_use, hooking_code
 from ...protocols.observation_rules import ObservationRules
 from ...protocols.own_modules import copy_config, own_modules
+from ...protocols.registry import PROTOCOLS
+from ...protocols.user_code import is_own_error
 from ..custom_protocols import custom_protocol_names
 from .clients import Clients, Request
 from .paths import PATH, compile_with_paths, make_bit_table
@@ -46,6 +49,8 @@ BOOT_INFO = ("lean", "", bytes(8), "reset")
 WRAPPER_CLASSES = ("Hooked", "Reporting")  # we derive these from a user's class, and they always have `on_tick`
 KEYS_PER_PART_BITS = 8  # journal keys that differ only in these bits count as one part, such as a log
 LASTING = 1  # among the effects of a step: it has stored or reported something
+SIZES = "sizes"  # the rule that a board breaks if its data exceeds a field list, a message or a record of its journal
+MAX_RECORD_BYTES = 1000
 Letter = tuple[int, int, int, bytes, int]  # sender, receiver, kind, the encoded message, when it was sent
 Input = None | int | Request | Letter  # time advances, that board restarts, or that reaches its board
 
@@ -54,8 +59,19 @@ class SuspicionError(Exception):
     """The run so far seems to break a rule. The argument is the name of that rule, or a Suspect."""
 
 
+class UnrepeatableError(Exception):
+    """The same inputs have made the boards send other messages than before."""
+
+
 class BadLuckError(Exception):
     """The rollout shows nothing, since the boards have only been unlucky, or the search has been unfair to them."""
+
+
+def suspect_code(error: BaseException, rule: str) -> SuspicionError:
+    """For an error in a call of the user's code. The ordinary run then says what is wrong. Raises any other again."""
+    if isinstance(error, SuspicionError | BadLuckError) or not is_own_error(error):
+        raise error
+    return SuspicionError(SIZES if isinstance(error, MessageError) else rule)
 
 
 @dataclass(frozen=True)
@@ -117,6 +133,7 @@ class LeanCluster:
             self.branch_bits |= branch_bits
         self.bits = make_bit_table(bit_count)
         self._has_ticks = True
+        self.own_kinds = {kind for name in custom_protocol_names(campaign) for kind in PROTOCOLS[name].messages}
         self._own_index = max(map(campaign.protocols.index, custom_protocol_names(campaign)), default=-1)
         self._stateless_modules: list[ModuleType] = []
         self.trees = [ast.parse(source) for source in campaign.sources.values()]
@@ -152,7 +169,7 @@ class LeanCluster:
                 self._run_step(board, self.nodes[board].hooks.start)
 
     def save(self) -> tuple[Any, ...]:
-        """Raises an error if a protocol holds something that cannot be copied."""
+        """Raises an error if a protocol holds something that cannot be copied. So may `restore`."""
         snapshot = Snapshot.take(self.nodes, [variable for variables in self._variables for variable in variables])
         return snapshot, self._copy_state()
 
@@ -264,8 +281,8 @@ class LeanCluster:
         PATH[0] = 0
         try:
             function(*arguments)
-        except Exception as error:
-            raise SuspicionError("crashes") from error
+        except BaseException as error:
+            raise suspect_code(error, "crashes") from error
         node, due_ms = self.nodes[board], self._tick_times_ms[board]
         if node.hooks is not None and node.hooks.due_ms is not None:
             due_ms = min(due_ms, self.boot_times_ms[board][-1] + node.hooks.due_ms)
@@ -285,6 +302,8 @@ class LeanCluster:
         if records:
             node._stored.append(records)
             for key, value in records:
+                if value is not None and len(value) > MAX_RECORD_BYTES:
+                    raise SuspicionError(SIZES)
                 effects |= bits[key >> KEYS_PER_PART_BITS, value is None]
         for address, data in messages:
             message = codec.decode_message(data)
@@ -323,8 +342,8 @@ class LeanCluster:
             is_broken = len(running) == len(self.boards) and self.rules.find_violation(
                 self.rules.always, running, before if name in before else running
             )
-        except Exception as error:  # the ordinary run says what is wrong with the user's code
-            raise SuspicionError("invariants") from error
+        except BaseException as error:
+            raise suspect_code(error, "invariants") from error
         if is_broken:
             raise SuspicionError("invariants")
 

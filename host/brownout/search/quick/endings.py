@@ -17,14 +17,16 @@ from ...history.held_versions import list_odd_boards
 from ...history.types import Operation
 from ...protocols.operations import DATA_ANSWERS, NEEDS_ALL, NEEDS_NONE, ClientOperation, numbered_keys
 from ...protocols.registry import PROTOCOLS
-from .cluster import BadLuckError, Input, LeanCluster, Letter, SuspicionError
+from . import chances
+from .cluster import BadLuckError, Input, LeanCluster, Letter, SuspicionError, suspect_code
 from .links import STORM, WHOLE_PAST, Links
-from .rules import QuickRules
+from .rules import UPDATES, QuickRules
 
 PATIENCE = 1.5  # boards get so many times their deadline
 MAX_DEADLINE_S = 30.0  # the ordinary run waits for the rest of a longer one
 FURTHER_TRIES = 2  # a stall has to recur so often with other random numbers
 MAX_READ_KEYS = 3
+SETTLING_TIMEOUTS = 4  # in a trial of the shortening, which cannot afford the whole deadline
 SERVED, STATUSES = ("ok", *DATA_ANSWERS), tuple(STATUS_NAMES.values())
 MAX_MESSAGES = 6000  # boards that send so many without a result have missed their deadline too
 
@@ -74,8 +76,29 @@ class Ending:
         # Some of a user's checks count on boards that have converged.
         if is_whole or self._rules.find_broken_rule():
             self._test_all_boards()
-            if rule := self._rules.find_broken_rule():
+            if rule := self._find_lasting_rule():
                 raise SuspicionError(rule)
+
+    def _find_lasting_rule(self) -> str | None:
+        """The ordinary run gives the boards time before it fails them for their last state. So does this."""
+        cluster = self._cluster
+        self._last_message_count = cluster.message_count + MAX_MESSAGES
+        until_ms, pause_ms = cluster.now_ms + self._converge_ms, self.timeout_ms
+        length, under_way = len(cluster.trail), tuple(cluster.queue)
+        rule = first_rule = self._rules.find_broken_rule()
+        while rule in (UPDATES, cluster.rules.file) and not self._is_past(until_ms):
+            cluster.on_step = None  # no rollout is to begin in so long a silence
+            self._wait(pause_ms)
+            rule, pause_ms = self._rules.find_broken_rule(), 2 * pause_ms
+        if rule is not None and rule == first_rule:  # the steps need not include that silence
+            raise SuspicionError(Suspect(rule, cluster.trail[:length], under_way, [cluster.boards]))
+        return rule
+
+    def deliver_all(self) -> None:
+        self._links.held = ()
+        self._links.calm_down()
+        self._links.connect([self._cluster.boards])
+        self._links.drain()
 
     def test_again(self, suspect: Suspect) -> None:
         """Raises SuspicionError if the cluster, after other inputs, is suspect too."""
@@ -87,9 +110,10 @@ class Ending:
             self._require(suspect.rule, suspect.groups, suspect.has_load, suspect.test)
         elif self._rules.find_broken_rule() == suspect.rule:
             shorter = suspect._replace(trail=cluster.trail.copy(), under_way=())
-            if suspect.rule == cluster.rules.file:  # the ordinary run calls it once the boards have converged
+            if suspect.rule in (UPDATES, cluster.rules.file):  # the ordinary run lets the boards settle first
                 self._last_message_count = cluster.message_count + MAX_MESSAGES
                 self._wait_for_agreement(suspect.groups)
+                self._wait(SETTLING_TIMEOUTS * self.timeout_ms)
             if self._rules.find_broken_rule():
                 raise SuspicionError(shorter)
 
@@ -105,7 +129,9 @@ class Ending:
         outside = [board for board in cluster.boards if board not in quorum]
         groups = [quorum, outside] if outside else [quorum]
         self._links.connect(groups)
-        if cluster.rules.eventually is not None and (needs == NEEDS_ALL or random.random() < 0.5):
+        if cluster.rules.eventually is not None and (
+            needs == NEEDS_ALL or random.random() < chances.EVENTUALLY_IN_QUORUM
+        ):
             self._require("eventually", groups, False, lambda: self._wait_for_agreement(groups))
         if spec is not None and needs != NEEDS_ALL:
             self._test_service(spec, groups)
@@ -117,7 +143,7 @@ class Ending:
         alike = (other for other in self._specs if other.needs == spec.needs)
         owed = [other.name for other in alike if not (other.is_read or other.may_stay_busy)]
         reads = [other.name for other in self._specs if other.is_read]
-        if reads and random.random() < 0.7:
+        if reads and random.random() < chances.READS_IN_QUORUM:
             self._serve(reads, quorum, 6 * self.timeout_ms)
         if owed:
             random.shuffle(owed)
@@ -128,9 +154,9 @@ class Ending:
     def _read_outside(self, reads: Sequence[str], boards: Sequence[int]) -> None:
         """Boards outside the quorum must not answer from what they knew, whatever reaches them."""
         for board in boards:
-            if self._random.random() < 0.5:
+            if self._random.random() < chances.READ_OUTSIDE_QUORUM:
                 self._ask(self._random.choice(reads), board)
-                if self._links.may_echo and self._random.random() < 0.4:
+                if self._links.may_echo and self._random.random() < chances.WHOLE_PAST_AFTER_READ:
                     self._links.echo(board, WHOLE_PAST)
                 self._links.drain()
 
@@ -140,11 +166,11 @@ class Ending:
         self._links.connect([boards])
         has_rule = self._converging or cluster.rules.eventually is not None
         # A request may repair what the faults have left, so the clients are silent at first.
-        if has_rule and (not self._specs or random.random() < 0.7):
+        if has_rule and (not self._specs or random.random() < chances.SILENCE_BEFORE_SERVICE):
             self._require("digests", [boards], False, lambda: self._wait_for_agreement([boards]))
         if self._specs:
             spec = random.choice(self._specs)
-            if self._must_all_answer and random.random() < 0.5:
+            if self._must_all_answer and random.random() < chances.ONE_BOARD_MUST_ANSWER:
                 one_board = [random.choice(boards)]
                 self._require("answers", [boards], True, lambda: self._is_still_served(spec, one_board, STATUSES))
             elif not spec.may_stay_busy:
@@ -222,7 +248,7 @@ class Ending:
             board, name = boards[(first + count) % len(boards)], names[count // len(boards) % len(names)]
             # A client that may repeat its request does so, since many waiting clients would only cost time.
             may_repeat = len(boards) > 1 and asked and asked[-1].operation == name and not asked[-1].status
-            repeat = cluster.clients.draw_repeat(asked[-1].client, board) if may_repeat else None
+            repeat = cluster.clients.repeat(asked[-1], board) if may_repeat else None
             if repeat is not None and repeat.board == board:
                 cluster.ask(repeat)
             else:
@@ -259,10 +285,8 @@ class Ending:
 
         try:
             return self._wait(self._converge_ms + 2 * self.timeout_ms, is_agreed)
-        except (SuspicionError, BadLuckError):
-            raise
-        except Exception as error:  # the ordinary run says what is wrong with the user's code
-            raise SuspicionError("crashes") from error
+        except BaseException as error:
+            raise suspect_code(error, "crashes") from error
 
     def _read_until_equal(self) -> bool:
         """The final reads. If the model converges they ask every board, until it has no problem that time may solve."""

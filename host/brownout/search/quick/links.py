@@ -7,6 +7,7 @@ from functools import lru_cache
 from random import Random
 
 from ..assumptions import list_excluded_kinds
+from . import chances
 from .cluster import BadLuckError, LeanCluster, Letter, SuspicionError
 
 FAULT_KINDS = frozenset(("reset", "cut", "split", "one_way", "drop", "duplicate", "hold"))
@@ -43,15 +44,17 @@ class Links:
     def draw_noise(self) -> None:
         draw, choose = self._random.random, self._random.choice
         self.calm_down()
-        self._is_shuffled = draw() < 0.25
-        if "hold" in self.allowed and draw() < 0.3:
+        self._is_shuffled = draw() < chances.SHUFFLED_MESSAGES
+        if "hold" in self.allowed and draw() < chances.HELD_MESSAGES:
             self._max_held = MAX_HELD if self.may_echo else MAX_HELD_WITHOUT_COPIES
-        # Half of the time, a kind is drawn by how common it is.
-        kinds = [letter[2] for letter in self._cluster.past[1][-50:] if draw() < 0.5] if draw() < 0.5 else []
+        kinds = []
+        if draw() < chances.KIND_BY_FREQUENCY:
+            kinds = [letter[2] for letter in self._cluster.past[1][-50:] if draw() < chances.KIND_SAMPLE]
         kinds = kinds or self._cluster.find_protocol(self._cluster.nodes[1]).kinds or [0]
         if "drop" in self.allowed:
-            self._loss, self._lost_kind = choose((0, 0, 0, 0.05, 0.25)), choose(kinds) * (draw() < 0.3)
-        if "duplicate" in self.allowed and draw() < 0.5:
+            self._loss = choose(chances.LOSSES)
+            self._lost_kind = choose(kinds) * (draw() < chances.ONE_KIND_IS_LOST)
+        if "duplicate" in self.allowed and draw() < chances.ONE_KIND_IS_DOUBLED:
             self._doubled_kind, self._double_count = choose(kinds), MAX_DOUBLES
 
     def double_next_messages(self, board: int) -> None:
@@ -76,7 +79,7 @@ class Links:
             if not queue:
                 break
             letter = self._take_any() if self._is_shuffled else queue.popleft()
-            loss = 0.8 if letter[2] == self._lost_kind else self._loss
+            loss = chances.LOSS_OF_THAT_KIND if letter[2] == self._lost_kind else self._loss
             if letter[1] not in self.hearers[letter[0]] or (loss and draw() < loss):
                 if len(self.held) < self._max_held:
                     self.held += (letter,)
@@ -106,11 +109,11 @@ class Links:
     def echo(self, board: int, count: int = 0) -> None:
         """Old messages reach a board, lost or not: the last `count`, or else a random stretch, often of one kind."""
         random, past = self._random, self._cluster.past[board]
-        if past and not count and random.random() < 0.5:
+        if past and not count and random.random() < chances.ECHO_OF_ONE_KIND:
             kind = random.choice(sorted({letter[2] for letter in past}))
             past = [letter for letter in past if letter[2] == kind]
-        is_latest = count or not past or random.random() < 0.3
-        count = count or random.choice((1, 4, 16, 48))
+        is_latest = count or not past or random.random() < chances.ECHO_OF_THE_LATEST
+        count = count or random.choice(chances.ECHO_LENGTHS)
         start = max(0, len(past) - count if is_latest else random.randrange(1 - count, len(past)))
         # Heartbeats differ only in their headers, so one of each content is enough.
         for letter in {read_content(letter): letter for letter in past[start : start + count]}.values():

@@ -2,17 +2,26 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
+from ...protocols.user_code import is_own_error
 from .archive import Archive
 from .cluster import LASTING, Input, LeanCluster, Letter, Setting
 from .links import Links
 from .relations import Memory, Relations
 
 MAX_HISTORY = 2000  # no moment is kept that comes after more inputs
+
+
+class Scale(NamedTuple):
+    """How far a rollout has gone beyond the campaign's own load. key_count: 0 if it has not."""
+
+    key_count: int = 0
+    has_long_values: bool = False
 
 
 @dataclass(slots=True)
@@ -31,6 +40,7 @@ class Moment:
     under_way: tuple[Letter, ...]
     links: tuple[Any, ...]
     memory: Memory
+    scale: Scale
     forgotten: tuple[str, ...] | None = None
 
 
@@ -46,6 +56,8 @@ class Moments:
         self._by_branches, self._by_path, self._by_relations, self._by_damage = self._archives
         self._minority_bit, self._late_bit = cluster.bits["is in a minority"], cluster.bits["the message is late"]
         self.rollout_count, self.max_history = 0, MAX_HISTORY
+        self.scale = Scale()  # of the present rollout
+        self.copy_error = ""  # why the boards cannot be copied; then each moment is reached by a replay
 
     @property
     def has_seen_damage(self) -> bool:
@@ -59,14 +71,14 @@ class Moments:
         self._cluster.begin(setting)
         self._links.held = ()
         self._links.connect([self._cluster.boards])
+        self.scale = Scale()
         self._begin_rollout(None, None)
 
     def begin_at(self, moment: Moment) -> None:
         cluster, links = self._cluster, self._links
-        if moment.saved is None:
+        self.scale = moment.scale
+        if moment.saved is None or not self._try_copying(partial(cluster.restore, moment.saved)):
             cluster.begin(moment.setting)
-        else:
-            cluster.restore(moment.saved)
         inputs = moment.trail[len(cluster.trail) : moment.length]
         if moment.forgotten is None:
             self._reach_for_first_time(moment, inputs)
@@ -86,8 +98,19 @@ class Moments:
         # The moment was noted after one board's step, and that input may have made other boards take one too.
         moment.under_way = tuple(dict.fromkeys((*moment.under_way, *cluster.queue)))
         moment.forgotten = self._relations.list_forgotten(moment.focus, before)
-        with suppress(Exception):  # boards that cannot be copied get here by a replay each time
-            moment.saved = cluster.save()
+        self._try_copying(lambda: setattr(moment, "saved", cluster.save()))
+
+    def _try_copying(self, action: Callable[[], None]) -> bool:
+        """Saving and loading call the user's code too. Returns whether it has worked; after an error, none is tried."""
+        if self.copy_error:
+            return False
+        try:
+            action()
+        except BaseException as error:
+            if not is_own_error(error):
+                raise
+            self.copy_error = f"{type(error).__name__}: {error}"
+        return not self.copy_error
 
     def _begin_rollout(self, saved: tuple[Any, ...] | None, memory: Memory | None) -> None:
         self.rollout_count += 1
@@ -99,7 +122,9 @@ class Moments:
         cluster, links = self._cluster, self._links
         link_state, memory = (links.hearers, links.minority, links.held), self._relations.save()
         length, under_way = len(cluster.trail), tuple(cluster.queue)
-        return Moment(cluster.setting, self._saved, cluster.trail, length, board, under_way, link_state, memory)
+        return Moment(
+            cluster.setting, self._saved, cluster.trail, length, board, under_way, link_state, memory, self.scale
+        )
 
     def note_step(self, board: int, path: int, effects: int) -> int:
         """Returns in how many rollouts such a step has occurred."""

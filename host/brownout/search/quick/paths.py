@@ -15,6 +15,8 @@ from functools import lru_cache
 from types import CodeType
 from typing import Any
 
+from ...protocols.coverage import add_marks, list_limit_names
+
 PATH = [0]  # of the step that is running
 MAX_CACHED_FILES = 16
 _OPERATORS = {ast.Lt: "lt", ast.LtE: "le", ast.Gt: "gt", ast.GtE: "ge", ast.Eq: "eq", ast.NotEq: "ne"}
@@ -25,7 +27,7 @@ def _watch_order(function: Callable[[Any, Any], Any]) -> Callable[[Any, Any, int
     def watch(left: Any, right: Any, first_bit: int) -> Any:
         try:
             PATH[0] |= first_bit if left == right else first_bit << (1 if left < right else 2)
-        except TypeError:  # these values have no order
+        except Exception:  # these values have no order, or the user's own methods object to the question
             PATH[0] |= first_bit << 2
         return function(left, right)
 
@@ -95,7 +97,10 @@ def reads_clock(node: ast.AST) -> bool:
 def compile_with_paths(file: str, source: str, appendix: str, bit_count: int) -> tuple[CodeType, int, int]:
     """Returns the code, how many bits are then in use, and those of its branches. appendix: reports nothing."""
     instrumenter = Instrumenter(bit_count)
-    tree = instrumenter.visit(ast.parse(source))
+    tree = ast.parse(source)
+    limit_names = list_limit_names(tree)
+    tree = instrumenter.visit(tree)
+    add_marks(file, tree, limit_names)
     tree.body = ast.parse(_IMPORT).body + tree.body + ast.parse(appendix).body
     code = compile(ast.fix_missing_locations(tree), file, "exec", dont_inherit=True)
     return code, instrumenter.bit_count, instrumenter.branch_bits

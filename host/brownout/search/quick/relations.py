@@ -12,6 +12,7 @@ from functools import reduce
 from operator import or_
 from typing import Any
 
+from ...protocols.user_code import is_own_error
 from .cluster import LeanCluster
 from .paths import reads_clock
 
@@ -134,7 +135,9 @@ class Relations:
         node = self._cluster.nodes[board]
         try:
             booted = self.read_state(self._cluster.create_node(board, copy(node._stored))[0])
-        except Exception:  # a real restart will show that
+        except BaseException as error:  # a real restart will show that
+            if not is_own_error(error):
+                raise
             return ("",)
         live = self.read_state(node)
         return self.list_lost(live, booted, [name for name, value in live.items() if repr(value) != before.get(name)])

@@ -6,14 +6,17 @@ from collections.abc import Iterator
 from typing import Any, cast
 
 from ...checkers import custom, run_rows, workload
+from ...checkers.analysis.holdings.kept_updates import KeptUpdates
 from ...checkers.analysis.run.run import Run
 from ...config.campaign.check_table import CheckRow, Holds, select_rows
 from ...consistency.workloads.model import WorkloadProblem
 from ...errors import UsageError
+from ...history.held_versions import read_kind
 from ...history.types import BOOT_TIMES_KEY, History, Verdict
 from ...protocols.check_file import CHECK
 from .cluster import NS_PER_MS, LeanCluster
 
+UPDATES = "updates"
 WATCHED_AT_EACH_STEP = ("crashes", "invariants")
 NAMES_OF_FAULTS = ("outages", "outages_in", "disturbed")
 
@@ -46,6 +49,7 @@ class QuickRules:
             row for row in rows if row.holds is Holds.AT_ONCE and row.name not in WATCHED_AT_EACH_STEP
         ]
         self.model = workload.checkable_model(History([], [], [], [], session.manifest, self._plan))
+        self.watches_updates = any(row.name == UPDATES for row in rows)
         if load.availability:
             self.left_out["availability"] = "it needs the campaign's own faults"
 
@@ -64,6 +68,14 @@ class QuickRules:
         if self.model is not None and self.model.check is not None:
             yield from self.model.check(self._cluster.clients.operations)
 
+    def _is_update_lost(self, run: Run) -> bool:
+        """Lean boards report no digests, which could show that they have kept more than they say."""
+        if all(len(times_ms) <= 1 for times_ms in self._cluster.boot_times_ms):
+            return False
+        kept = KeptUpdates()
+        kept.add_piece(run)
+        return bool(kept.list_lost(repeated_kinds={read_kind(key) for key in kept.newest}))
+
     def find_broken_rule(self) -> str | None:
         """The name of a check that the record so far fails."""
         if self.model is not None and not all(problem.may_resolve for problem in self.iter_model_problems()):
@@ -72,6 +84,8 @@ class QuickRules:
         for check in run_rows(self._rows, run):
             if check.verdict is Verdict.INVALID:
                 return check.name
+        if self.watches_updates and self._is_update_lost(run):
+            return UPDATES
         if CHECK not in rules.late or rules.file in self.left_out:
             return None
         # It may be called several times in one run. Only `always` has a reason to leave variables for it.

@@ -18,6 +18,8 @@ from .links import read_content
 from .rollouts import Rollouts
 
 MAX_STEPS = 600_000  # of the boards, for all trials together
+PATIENCE_STEPS, PROGRESS_SHARE = 60_000, 0.8  # within so many steps, the run has to shrink to that share
+SHORT_TRAIL = 150  # inputs; the trials of such a run are cheap
 MAX_VAIN_WAITS = 2  # in one trial
 
 
@@ -40,11 +42,16 @@ class Shortener:
         self._cluster, self._ending, self._patience_ms = rollouts.cluster, rollouts.ending, patience_ms
         self._cluster.on_step, self._read_state = None, rollouts.relations.read_state
         self._last_step_count = self._cluster.executed_call_count + MAX_STEPS
+        self._length_at_progress, self._step_count_at_progress = len(suspect.trail), self._cluster.executed_call_count
         self.found = [suspect]
         self._timed_kinds: set[int] = set()  # of the messages that boards send when time passes
 
     def is_exhausted(self) -> bool:
-        return self._cluster.executed_call_count > self._last_step_count
+        """It also gives up on a long run that hardly shrinks, as if each message's time matters."""
+        step_count, length = self._cluster.executed_call_count, len(self.found[-1].trail)
+        if length <= max(SHORT_TRAIL, PROGRESS_SHARE * self._length_at_progress):
+            self._length_at_progress, self._step_count_at_progress = length, step_count
+        return step_count > min(self._last_step_count, self._step_count_at_progress + PATIENCE_STEPS)
 
     def run(self) -> Iterator[Suspect]:
         """Returns the shortest first, and then ever longer ones, since the ordinary simulator may not confirm it."""
@@ -57,7 +64,7 @@ class Shortener:
             self._remove_some(lambda entry: type(entry.input) in (Request, int))
             self._remove_sorts(_sort_idle_message)
             self._remove_some(lambda _entry: True)
-        self.found.sort(key=lambda suspect: sum(entry is not None for entry in suspect.trail))
+        self.found.sort(key=lambda suspect: (sum(entry is not None for entry in suspect.trail), len(suspect.trail)))
         return (self.found[index] for index in (0, 3, 15, 63) if index < len(self.found))
 
     def _remove_sorts(self, find_sort: Callable[[Entry], object]) -> None:
@@ -126,7 +133,9 @@ class Shortener:
             elif (first := requests.get((entry.client, entry.number))) is None:
                 requests[entry.client, entry.number] = cluster.clients.renumber(entry)
                 cluster.ask(requests[entry.client, entry.number])
-            elif (repeat := cluster.clients.draw_repeat(first.client, entry.board)) and repeat.number == first.number:
+            elif repeat := cluster.clients.repeat(
+                cluster.clients.find_operation(first.client, first.number), entry.board
+            ):
                 cluster.ask(repeat)
         cluster.queue.clear()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -14,7 +15,8 @@ from ...execution.steps.post import Letter, Post
 from ...protocols.hooks import START_KEY
 from ...shrinking.endings import ENDING_S, MARGIN_S, list_workloads
 from .clients import Request
-from .cluster import Input, LeanCluster, SuspicionError
+from .cluster import Input, LeanCluster, SuspicionError, UnrepeatableError
+from .cluster import Letter as LeanLetter
 from .endings import Suspect
 
 SLACK_MS = 1e-6  # a wait fires only the ticks that are due before its end
@@ -60,12 +62,19 @@ class StepWriter:
         elif isinstance(entry, Request):
             board, client, _number, name, key, value, expected = entry
             step = Step(board=f"b{board}", request=name, key=key, value=value, expected=expected, client=client)
-            self.add(replace(step, again=len(cluster.clients.operations) == operation_count))
+            is_repeat = len(cluster.clients.operations) == operation_count
+            self.add(replace(step, again=is_repeat, older=cluster.clients.count_newer_twins(entry)))
         else:
-            letter = self.letters[entry[1], entry[3]]
+            letter = self.find_letter(entry)
             step = replace(self.post.name(letter, -1), sent_in=None, content=None)
             self.post.note_delivery(letter, cluster.now_ms)
             self.add(step)
+
+    def find_letter(self, sent: LeanLetter) -> Letter:
+        _sender, receiver, _kind, data, _sent_ms = sent
+        if (receiver, data) not in self.letters:
+            raise UnrepeatableError
+        return self.letters[receiver, data]
 
     def connect(self, board: int) -> None:
         if self.cluster.nodes[board].listeners:
@@ -94,6 +103,12 @@ def _was_prompt(letter: Letter) -> bool:
     return letter.delivered_ns == letter.sent_ns and not letter.has_come_out_of_order
 
 
+def _count_keys(trail: Sequence[Input]) -> int:
+    """So many numbered keys cover those of its requests. The final reads ask for that many."""
+    numbers = (re.fullmatch(r"k(\d+)", entry.key) for entry in trail if isinstance(entry, Request))
+    return max((int(number[1]) + 1 for number in numbers if number), default=0)
+
+
 def write_campaign(cluster: LeanCluster, suspect: Suspect) -> Campaign:
     """The campaign that takes the trail, and then lets the boards run freely. This uses up the cluster's state."""
     setting, campaign = cluster.setting, cluster.setting.campaign
@@ -112,19 +127,20 @@ def write_campaign(cluster: LeanCluster, suspect: Suspect) -> Campaign:
             writer.add(Step(board=f"b{board}", starts=True))
     for entry in suspect.trail:
         writer.take(entry)
-    under_way = [writer.letters[receiver, data] for _sender, receiver, _kind, data, _sent_ms in suspect.under_way]
+    under_way = [writer.find_letter(letter) for letter in suspect.under_way]
 
     limit_s = campaign.checks.progress_within_s if suspect.has_load else campaign.checks.converge_within_s
     is_split = len(suspect.groups) > 1
     duration_s = round(FAULT_DELAY_S + limit_s + MARGIN_S, 1) if is_split or suspect.has_load else ENDING_S
     groups = tuple(tuple(f"b{board}" for board in sorted(group)) for group in suspect.groups)
+    load = replace(campaign.workload, keys=max(campaign.workload.keys, _count_keys(suspect.trail)))
     return replace(
         campaign,
         steps=tuple(writer.iter_with_faulty_links(under_way)) or (Step(wait_ms=0.0),),
         leading=writer.measure_leading(),
         duration_s=duration_s,
         faults=(FaultSpec("search", "split", 0.0, duration_s, groups=groups),) if is_split else (),
-        workload=list_workloads(campaign.workload, avoids_writes=not suspect.has_load)[0],
+        workload=list_workloads(load, avoids_writes=not suspect.has_load)[0],
         timing=timing,
         checks=replace(campaign.checks, allow_idle_faults=True),  # mended code may leave the steps
     )

@@ -61,7 +61,7 @@ OUTAGE_SEED_COUNT = 2
 SAVED_SHARE = 0.9  # thousands of steps are slow to write, so a list is saved only once it has shrunk to this share
 TIME_SHARE_BEFORE_AIMING = 0.3  # of the time limit, if the result is then restated for a rig
 PATIENCE_CALLS = 1_500_000  # without a rig, steps that are still many after so much work give way to faults
-COUNTING_TIME_SHARE = 0.1  # counting the result's failures may go on for so much longer than the time limit
+COUNTING_TIME_SHARE = 0.1  # of the time limit; it is kept for counting the result's failures
 OUTAGE_TIME_SHARE = 0.8  # the same for users' own firmware, which needs only a few tries for that
 TRIAL_BOOTS = "the simulator's look at what a board would forget; no check has noticed that after a real restart"
 ON_RIG_ADVICE = "--rig RIG shrinks it on the rig itself"
@@ -134,12 +134,14 @@ def shrink_run(
     )
     is_invisible = rests_on_trial_boots(run.history, check_name)
     is_aimed = target is not None and not is_invisible
-    deadline_s = oracle.deadline_s = None if time_limit_s is None else started_s + time_limit_s
+    deadline_s = oracle.deadline_s = (
+        None if time_limit_s is None else started_s + (1 - COUNTING_TIME_SHARE) * time_limit_s
+    )
 
     wants_steps = is_aimed or (prefers_steps and not is_invisible)
 
     def is_counting_over() -> bool:
-        return time_limit_s is not None and time.monotonic() - started_s > (1 + COUNTING_TIME_SHARE) * time_limit_s
+        return time_limit_s is not None and time.monotonic() - started_s > time_limit_s
 
     used_seeds = range(run_plan.seed, run_plan.seed + FIXED_SEED_COUNT)
     fresh_seeds = FreshSeeds(rig, check_name, used_seeds, is_counting_over, oracle.count_simulation)

@@ -38,6 +38,7 @@ from ...measuring.metrics.node_traffic import node_metrics
 from ...protocols.code_ban import ban_check_files
 from .. import add_warnings, check_history, load_verdict
 from ..degradation import check_degradation, is_degradation_checked
+from ..search_check import add_search_check
 from .judge import Judge, choose_first, is_piece_full
 from .window import RunWindow
 
@@ -62,6 +63,7 @@ def judge_folder(folder: Path, progress: Progress = quiet) -> VerdictDocument:
     document = (
         judge_in_pieces(folder, progress) if is_long_run(folder) else check_history(load_unmasked_history(folder))
     )
+    document = add_search_check(document, folder)
     if stand_ins.is_locked and (folder / VERDICT).exists():
         # A check may have looked into a secret, which it cannot do with a stand-in.
         stored = load_verdict(folder)

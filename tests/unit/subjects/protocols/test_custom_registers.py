@@ -86,15 +86,14 @@ def test_stale_read_is_detected(tmp_path: Path) -> None:
 
 
 def test_protocol_error_names_file_and_line(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """No violation, and no mistake of brownout: here the host asks a board for its digest."""
+    """The search asks a board for its digest itself. An error there is a crash, as it is in a run."""
     campaign = copy_protocol_with_patch(
         tmp_path,
         "        return sha256(codec.pack(_STATE_FORMAT, (self.version,) +",
         "        return sha256(pack(_STATE_FORMAT, (self.version,) +",
     )
-    assert main(["explore", str(campaign), "--seeds", "1-3", "--jobs", "1"]) == 2
-    stderr = capsys.readouterr().err
-    assert "error: registers.py:" in stderr and "NameError: name 'pack' is not defined" in stderr
+    assert main(["explore", str(campaign), "--seeds", "1-3", "--jobs", "1"]) == 1
+    assert "NameError: name 'pack' is not defined (registers.py:" in capsys.readouterr().out
 
 
 def test_custom_heights_skip_log_checks(tmp_path: Path) -> None:

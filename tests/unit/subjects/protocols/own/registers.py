@@ -16,6 +16,7 @@ _JOURNAL_KEY = 0x30000 + COPY
 _STATE_FORMAT = "u[kv]8[uuuv]8"
 _VERSION_STEP_PER_BOOT = 1000  # of versions, at each life of the primary: beyond all that an earlier one may have given
 _MAX_ENTRIES = 8  # registers, and clients: what a message has room for
+_MAX_STATE_BYTES = 440  # a message also has a header, and a write adds a row
 _MAX_PENDING = 100  # operations that wait for a majority
 
 
@@ -62,7 +63,7 @@ class Registers:
         if self.node.board != self.primary:
             self.node.send(self.primary, FORWARD, (client, request, operation, key, value, expected))
         elif self.is_ready and len(self.pending) < _MAX_PENDING:
-            if self._is_full(client, key, operation):
+            if self._is_full(client, request, key, operation, value):
                 self.node.reply(client, request, schema.FULL, None, 0)
             else:
                 self._execute_operation(client, request, operation, key, value, expected)
@@ -87,9 +88,13 @@ class Registers:
         self._broadcast_state()
         self._reply_to_committed()
 
-    def _is_full(self, client, key, operation):
-        if operation == schema.GET:
+    def _is_full(self, client, request, key, operation, value):
+        if operation == schema.GET or request <= self.answers.get(client, (0,))[0]:
             return False
+        # A write stores its value, or else an answer with the present one.
+        state_bytes = len(codec.pack(_STATE_FORMAT, (self.version,) + self._state_rows()))
+        if state_bytes + max(len(value or ""), len(self.registers.get(key) or "")) > _MAX_STATE_BYTES:
+            return True
         exceeds_keys = key not in self.registers and len(self.registers) == _MAX_ENTRIES
         return exceeds_keys or (client not in self.answers and len(self.answers) == _MAX_ENTRIES)
 
