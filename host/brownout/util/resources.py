@@ -83,9 +83,9 @@ def example_protocols() -> dict[str, Path]:
     return {file.parent.name: file.parent for file in sorted((_BUNDLED_FOLDER / "examples").glob("*/*.toml"))}
 
 
-def protocols_with_published_bugs() -> dict[str, Path]:
-    """Maps name to folder for the protocols with which the search is measured."""
-    return {file.parent.name: file.parent for file in sorted((_BUNDLED_FOLDER / "published_bugs").glob("*/bugs.toml"))}
+def protocols_with_bugs(collection: str) -> dict[str, Path]:
+    """Maps name to folder for the protocols with which the search is measured. collection: a folder of bundled/."""
+    return {file.parent.name: file.parent for file in sorted((_BUNDLED_FOLDER / collection).glob("*/bugs.toml"))}
 
 
 def bundled_outage_campaigns() -> dict[str, Path]:

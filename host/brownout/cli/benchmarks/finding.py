@@ -40,14 +40,14 @@ def measure(
             folder = workbench.folder / label / bug.name
             write_protocol(bug, folder, has_invariants=has_invariants)
             cost_s = statistics.median(
-                _measure_cost_of_find(folder / CAMPAIGN_FILE, one, limit_s) for one in first_seeds
+                measure_cost_of_find(folder / CAMPAIGN_FILE, one, limit_s) for one in first_seeds
             )
             costs_s[bug.name] = cost_s if cost_s <= limit_s else None
         measurements += summarise_finds(costs_s, limit_s, label)
     return measurements
 
 
-def _measure_cost_of_find(campaign_file: Path, first_seed: int, limit_s: float) -> float:
+def measure_cost_of_find(campaign_file: Path, first_seed: int, limit_s: float) -> float:
     """The CPU seconds until the first violation, or until the search has passed the limit."""
     forget_trials()
     campaign, rig, started_s = read_campaign(campaign_file), load_rig("sim"), time.process_time()

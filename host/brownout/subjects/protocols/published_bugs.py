@@ -1,4 +1,4 @@
-"""The set of published bugs against which the search is measured, and their planting. Must not run them.
+"""The sets of bugs against which the search is measured, and their planting. Must not run them.
 
 Each folder of bundled/published_bugs has a sound protocol, written as a user would write it:
 
@@ -8,6 +8,9 @@ Each folder of bundled/published_bugs has a sound protocol, written as a user wo
     invariants.py    the properties that its paper states, as `always`
     bugs.toml        each bug with its source, and the changes that plant it
     proofs/BUG.toml  a scripted campaign that shows the bug's harm
+
+Those of bundled/ordinary_bugs have mistakes without a source, and the campaign of `brownout new protocol`. A language
+model wrote them without sight of the search. Their check is check_NAME.py, if they need one.
 """
 
 from __future__ import annotations
@@ -27,31 +30,36 @@ class PublishedBug:
     protocol: str
     name: str
     what: str
-    source: str
     change: list[list[str]]  # pairs of a piece of the protocol's text and its replacement
+    folder: Path
+    source: str = ""
 
 
 def list_published_bugs() -> list[PublishedBug]:
+    return _list_bugs("published_bugs")
+
+
+def list_ordinary_bugs() -> list[PublishedBug]:
+    return _list_bugs("ordinary_bugs")
+
+
+def _list_bugs(collection: str) -> list[PublishedBug]:
     return [
-        PublishedBug(protocol, **row)
-        for protocol, folder in resources.protocols_with_published_bugs().items()
+        PublishedBug(protocol, folder=folder, **row)
+        for protocol, folder in resources.protocols_with_bugs(collection).items()
         for row in tomllib.loads((folder / BUGS_FILE).read_text(encoding="utf-8"))["bug"]
     ]
 
 
 def write_protocol(bug: PublishedBug, folder: Path, *, is_planted: bool = True, has_invariants: bool = True) -> None:
     """Writes the bug's protocol, or else its sound twin, into a folder, with its check, campaign and proof."""
-    source_folder = resources.protocols_with_published_bugs()[bug.protocol]
-
-    def read(name: str) -> str:
-        return (source_folder / name).read_text(encoding="utf-8")
-
-    texts = {
-        f"{bug.protocol}.py": apply_text_replacements(read(f"{bug.protocol}.py"), bug.change if is_planted else []),
-        "check.py": f"{read('check.py')}\n\n{read('invariants.py')}" if has_invariants else read("check.py"),
-        CAMPAIGN_FILE: read(CAMPAIGN_FILE),
-        PROOF_FILE: read(f"proofs/{bug.name}.toml"),
-    }
+    files = [*bug.folder.glob("*.py"), bug.folder / CAMPAIGN_FILE]
+    texts = {file.name: file.read_text(encoding="utf-8") for file in files}
+    texts[PROOF_FILE] = (bug.folder / "proofs" / f"{bug.name}.toml").read_text(encoding="utf-8")
+    if is_planted:
+        texts[f"{bug.protocol}.py"] = apply_text_replacements(texts[f"{bug.protocol}.py"], bug.change)
+    if (invariants := texts.pop("invariants.py", None)) and has_invariants:
+        texts["check.py"] += f"\n\n{invariants}"
     folder.mkdir(parents=True, exist_ok=True)
     for name, text in texts.items():
         (folder / name).write_text(text, encoding="utf-8")
