@@ -149,6 +149,23 @@ def test_default_value_and_a_single_key_are_no_violation(tmp_path):
     assert document["verdict"] == "valid" and find_check(document, "linearizability")["tested"]
 
 
+SHOW_EACH_SECOND = """if not shown_ms or time.ticks_ms() - shown_ms > 1000:
+        shown_ms = time.ticks_ms()
+        print("alive", value)"""
+
+
+@pytest.mark.parametrize("is_lost", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_write_that_was_not_yet_shown_is_no_lost_state(tmp_path, is_lost):
+    more = "shown_ms = 0" + "\nvalue = 'default'" * is_lost
+    source = SETTING.format(more=more).replace('print("alive")', SHOW_EACH_SECOND)
+    keys = SETTING_REQUESTS + "state = { line = '^alive (?P<value>.+)', lasts = true }"
+    writes = "".join(
+        f'[[operation]]\nat_s = {at_s}\noperation = "put"\nkey = "k"\nvalue = "{at_s}"\n' for at_s in (0.3, 1.9)
+    )
+    _history, document = simulate_application(tmp_path, source, keys, checks=writes, duration_s=8)
+    assert (find_check(document, "agreement")["verdict"] == "invalid") == is_lost
+
+
 DEAF_AFTER_BOOT = """
 until_ms, plain_serve = time.ticks_ms() + ({seconds} * 1000 if "value" in os.listdir() else 0), serve
 def serve(*words):

@@ -29,14 +29,14 @@ class ObservedValue:
 
     # fmt: off
     pin: int | None = declare(integer_in(0, MAX_PIN),
-        "on virtual MicroPython boards: an output. The value is 1 while the program drives it high, otherwise 0", None)
-    inverted: bool = declare(BOOLEAN, "with `pin`: 1 means that it is driven low", False)
+        "on virtual MicroPython boards: 1 while driven high, otherwise 0", None)
+    inverted: bool = declare(BOOLEAN, "with `pin`: 1 while driven low", False)
     line: str = declare(VALUE_PATTERN, "as in `state`; with the group `key`, the value is a dictionary", "")
     topic: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(read_board_topic), "as in `state`", "")
     payload: str = declare(VALUE_PATTERN, "as in `state`", "")
     expression: str = declare(text_up_to(MAX_PATTERN_LENGTH).read_by(read_expression),
         "as in `state`; any plain value, or None while it raises an error", "")
-    boards: tuple[str, ...] = declare(TEXTS, "the boards that have this value; by default all", ())
+    boards: tuple[str, ...] = declare(TEXTS, "those that have it; by default all", ())
     # fmt: on
 
     @classmethod
@@ -50,7 +50,7 @@ class ObservedValue:
 
 
 OBSERVE_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.observe.NAME]",
-    "A value for your rules. Give one of `pin`, `line`, `topic` and `expression`.", keys_of(ObservedValue))  # fmt: skip
+    "Give one of `pin`, `line`, `topic` and `expression`.", keys_of(ObservedValue))  # fmt: skip
 
 
 def read_observed_values(parent: TomlTable, name: str) -> dict[str, ObservedValue]:

@@ -54,7 +54,7 @@ class AnswerForm:
 
 
 ANSWER_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test.requests.NAME.ok]",
-    "An answer, which must have `{request}`. `busy` and `mismatch` take the same keys.",
+    "It must have `{request}`. `busy` and `mismatch` are alike.",
     keys_of(AnswerForm))  # fmt: skip
 
 
@@ -79,15 +79,15 @@ class RequestForm:
 
     # fmt: off
     text: str = declare(text_up_to(MAX_REQUEST_LENGTH, 0),
-        "the request, with `{request}`, and any of `{board}`, `{key}`, `{value}` and `{expected}`")
+        "with `{request}`, and any of `{board}`, `{key}`, `{value}` and `{expected}`")
     ok: AnswerForm = declare(ANSWER, "the answer that it was carried out")
-    topic: str = declare(PUBLISH_TOPIC, "where to publish it; without this, it is typed on the console", "")
-    busy: AnswerForm | None = declare(ANSWER, "the answer that nothing has changed, since the board cannot serve", None)
+    topic: str = declare(PUBLISH_TOPIC, "where to publish it; otherwise it is typed on the console", "")
+    busy: AnswerForm | None = declare(ANSWER, "the answer that the board cannot serve, and changed nothing", None)
     mismatch: AnswerForm | None = declare(ANSWER, "the same, since the value is not the expected one", None)
-    needs: str = declare(one_of(NEEDS), "the boards that it needs, as in a protocol's `OPERATIONS`", "")
-    again: bool = declare(BOOLEAN, "every board recognises a repeat, so even a write may be retried", False)
-    may_stay_busy: bool = declare(BOOLEAN, "it is normal that no board serves it for long", False)
-    boards: tuple[str, ...] = declare(TEXTS, "the boards that serve it; by default all", ())
+    needs: str = declare(one_of(NEEDS), "as in a protocol's `OPERATIONS`", "")
+    again: bool = declare(BOOLEAN, "boards recognise repeats, so writes may be retried", False)
+    may_stay_busy: bool = declare(BOOLEAN, "it may stay unserved for long", False)
+    boards: tuple[str, ...] = declare(TEXTS, "those that serve it; by default all", ())
     # fmt: on
 
     @classmethod

@@ -109,7 +109,7 @@ class PlannedOperation:
         "the request goes only to `boards`. It is still [retried](workloads.md#clients) there, even at a single one",
         False, needs=Need("`boards`", lambda use: "boards" in use.table))
     before_faults: bool = declare(BOOLEAN,
-        "the request leaves before the faults of the same instant, which so meet it in flight", False)
+        "it leaves before the faults of that instant", False)
     # fmt: on
 
 

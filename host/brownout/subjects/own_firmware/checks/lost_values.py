@@ -14,7 +14,7 @@ from ....checkers.analysis.run.run import Run
 from ....checkers.analysis.timeline.board_lives import Uptime
 from ....config.faults.kinds import kind_named
 from .remembers import MAX_SETTINGS
-from .shown_states import INPUT, MAX_INPUT_DELAY_NS, SINGLE_KEY, Report, ShownStates
+from .shown_states import CLIENTS_ENTRY, INPUT, MAX_INPUT_DELAY_NS, SINGLE_KEY, Report, ShownStates
 from .uptime import POWER
 
 MAX_BOOT_VARIATION = 2  # one boot may take this many times as long as another to show a value
@@ -105,6 +105,11 @@ def _examine_restart(
     if agreed is None or not _can_be_lost(run, states, agreed, before[booted.board], booted, has_input_in_cut):
         return None
 
+    # A client's write may have taken effect just before, without being shown. So only a board's default is a loss then.
+    is_new = not (states.agree(booted, agreed) or states.agree(booted, before[booted.board][0]))
+    if is_new and _has_client_written(run, cut_ns - MAX_INPUT_DELAY_NS - states.error_ns, back_ns):
+        return None
+
     until_ns = _find_end_of_settling(run, states, booted, back_ns)
     if until_ns <= booted.at_ns:
         return None
@@ -114,6 +119,12 @@ def _examine_restart(
     if is_without_value and not have_fallen_back and until_ns < booted.at_ns + run.converge_ns:
         return None  # the next input or fault came before the boards had either restored the value or lost it
     return Restart(agreed, booted, have_fallen_back and is_without_value, not survivors)
+
+
+def _has_client_written(run: Run, from_ns: int, until_ns: int) -> bool:
+    return any(
+        one.fields.get("entry") == CLIENTS_ENTRY and from_ns <= one.received_ns < until_ns for one in run.of(INPUT)
+    )
 
 
 def _find_return_of_power(run: Run, uptimes: list[Uptime], cut_ns: int) -> int:

@@ -26,6 +26,7 @@ from .shown_values import sort_collections
 SHOWS, ROLE, NO_STATE, INPUT = "shows", "role", "no_state", "input"  # kinds of event
 SINGLE_KEY = "value"  # of a state that has only one
 EXPRESSION_PERIOD_NS = 50_000_000  # see rom/lib/stock/watch.py of the virtual lab
+CLIENTS_ENTRY = -1  # stands for the clients among the campaign's `inputs`
 MAX_INPUT_DELAY_NS = 3_000_000_000  # a change this soon after an input is taken for its effect
 MAX_USUAL_GAP = 3.0  # times the median; in a longer gap between two reports, something kept the board from reporting
 MAX_PROMPT_GAP = 0.75  # times the median; a change that is shown sooner did not wait for the next regular report

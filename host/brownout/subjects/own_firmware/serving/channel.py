@@ -24,6 +24,7 @@ from ....hardware.transport.mqtt import MessageHandler
 from ....history.consoles.lines import PartialLine
 from ....protocols.operations import ClientOperation, OperationContext
 from ....util.patterns import TimeLimitedPattern
+from ..checks.shown_states import CLIENTS_ENTRY
 from ..lab.requests import Publish
 from .operations import list_model_operations
 
@@ -32,7 +33,6 @@ REQUEST_DIGITS = 10  # of each `{request}`; so none is the start of another, and
 FIRST_REQUEST = 10 ** (REQUEST_DIGITS - 1)
 REQUEST_WORD = re.compile(rf"(?=(\d{{{REQUEST_DIGITS}}}))")
 MAX_KEPT_REQUESTS = 4096  # a late answer ends no operation, but shows that its board is back
-CLIENTS_ENTRY = -1  # stands for the clients among the campaign's `inputs`
 
 
 class ApplicationWireFormat(JsonWireFormat):
