@@ -37,7 +37,7 @@ def load_application(name, tables=None, **settings):
 
 def draw_fault(random, kind, boards, at_s):
     fault = {"kind": kind, "at_s": at_s}
-    if kind not in ("reset", "power_flap", "broker_drop"):
+    if kind not in ("reset", "power_flap"):
         fault["for_s"] = random.choice((0.3, 1, 2.5, 12) if kind in POWER_KINDS else (2.5, 4, 12))
     if kind in ("cut", "cycle", "reset", "power_flap", "cut_mid_write", "isolate"):
         fault["select"] = random.sample(boards, random.randint(1, max(1, len(boards) - 1)))
@@ -47,6 +47,7 @@ def draw_fault(random, kind, boards, at_s):
         fault["from"], fault["to"] = ([board] for board in random.sample(boards, 2))
     amounts = {"loss": {"percent": random.choice((20, 50))}, "delay": {"ms": random.choice((20, 150))}}
     amounts["split"] = {"shape": random.choice(("halves", "majority-minority"))}
+    amounts["broker_drop"] = {"times": 2}
     return fault | amounts.get(kind, {})
 
 
