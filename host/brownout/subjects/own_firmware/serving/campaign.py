@@ -36,7 +36,7 @@ def add_clients(campaign: Campaign, document: TomlTable) -> Campaign:
     checks = document.get_table("checks", {})
     keys = CHECK_KEYS if workload.has_load else CHECK_KEYS.with_defaults(operations_at_least=0)
     limits = {name: value for name, value in keys.read(checks).items() if name != "file"}
-    if not limits["allow_degradation"]:
+    if limits.get("allow_degradation") is False:
         raise checks.make_error("allow_degradation", "an application reports no costs that could grow", "true")
     return replace(campaign, protocols=(APPLICATION,), workload=workload, checks=CheckLimits(**limits))
 
