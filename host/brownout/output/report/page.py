@@ -167,6 +167,8 @@ def describe_verdict(verdict: VerdictDocument, expected_failures: Sequence[str] 
             sentence = (
                 f"Every check of the boards passed, but only {proven_count} of {planned_count} faults are proven."
             )
+    if "micropython" in verdict:
+        sentence += f" The boards imitated MicroPython {verdict['micropython']}."
     if not expected_failures:
         return sentence
     failed_names = {check["name"] for check in verdict.get("checks", ()) if check["verdict"] == "invalid"}
