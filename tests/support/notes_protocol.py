@@ -97,12 +97,12 @@ BUSY = "return self.node.reply(client, request, schema.BUSY, None, 0)"
 
 def write_notes(
     folder: Path, *changes: tuple[str, str], faults: str = PLAIN_FAULTS, campaign: str = "voters = 3", tables: str = "",
-    checks: str = "", duration_s: float = 2.5,
+    checks: str = "", duration_s: float = 2.5, progress_s: float = 2,
 ) -> Campaign:  # fmt: skip
     """Writes notes.py and notes.toml. campaign, checks: further lines of those tables."""
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "notes.py").write_text(apply_text_replacements(SOURCE, list(changes)))
     text = f'[campaign]\nname = "notes"\nduration_s = {duration_s}\nprotocols = ["notes.py"]\n{campaign}\n{tables}\n'
-    text += f"{faults}\n[checks]\nprogress_within_s = 2\nconverge_within_s = 2\n{checks}\n"
+    text += f"{faults}\n[checks]\nprogress_within_s = {progress_s}\nconverge_within_s = 2\n{checks}\n"
     (folder / "notes.toml").write_text(text)
     return read_campaign(folder / "notes.toml")

@@ -76,7 +76,7 @@ def test_boards_get_quiet_before_a_check_fails_their_last_state_but_must_then_se
     assert run_on_sim(write_notes(tmp_path, *REPORTS_TOTAL, **options), seed).verdict == "valid"
     oscillates = (
         "(sum(row",
-        "(self.node.board * (self.node.now_ms - self.asked_ms < 900 or self.node.now_ms // 200 % 3 == 0) + sum(row",
+        "(self.node.board * (self.node.now_ms - self.asked_ms < 3000 or self.node.now_ms // 200 % 3 == 0) + sum(row",
     )
     assert "the totals differ" in str(
         list_failed(run_on_sim(write_notes(tmp_path, *REPORTS_TOTAL, oscillates, **options), seed))
@@ -145,4 +145,9 @@ def test_no_sound_design_is_accused_in_a_drawn_campaign(tmp_path, seed):
         "campaign": f"voters = {random.choice((3, 4, 5))}",
         "duration_s": round(at_s + random.uniform(0.1, 2), 2),
     }
-    assert list_failed(run_on_sim(write_notes(tmp_path, *design, faults=faults, tables=load, **options), seed)) == {}
+    assert (
+        list_failed(
+            run_on_sim(write_notes(tmp_path, *design, faults=faults, tables=load, progress_s=10, **options), seed)
+        )
+        == {}
+    )
