@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 
 from ..errors import UsageError
+from ..history.search_record import find_counterexample
 from ..util.outputs import open_output, require_output
 from ..util.plurals import format_count
 from .common import PATH, parse_positive_duration, plain_option, run_argument, warn_of_idle_options
@@ -86,7 +87,8 @@ def bundle(run: Path, out: Path | None, all_files: bool = False, no_project: boo
     from ..output.export.masked_run import open_masked_run
 
     path = require_output(out or Path(run.resolve().name + SUFFIX))
-    if len(trials := list_own_folders(run)[1:]) == 1:  # A single kind of outage goes by its own name.
+    trials = [folder for folder in list_own_folders(run)[1:] if folder != find_counterexample(run)]
+    if len(trials) == 1:  # A single kind of outage goes by its own name.
         run, path = trials[0], out or path.with_name(f"{trials[0].name}-{path.name}")
     with open_masked_run(run) as masked_run:
         project = BundledProject(masked_run, all_files=all_files, is_withheld=no_project)
@@ -132,6 +134,7 @@ def _export_regression_test(
     from ..search import pytest_export
 
     time_limit_s = parse_positive_duration(time_limit)
+    run = find_counterexample(run) or run  # the run itself has passed then
     prepare_to_execute(run, firmware or recorded_firmware_source(run))
     with LiveProgress() as progress:
         path = pytest_export.export(

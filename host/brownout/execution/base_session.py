@@ -128,6 +128,7 @@ class BaseSession:
         self.on_tick: Callable[[Any], None] = lambda _session: None  # called now and then during the campaign
         # Whether the user's check fails on a record. Whoever will judge the run sets it, since a session cannot.
         self.fails_own_check: Callable[[History], bool] = lambda _history: False
+        self.is_in_own_check = False  # it stays true if that call is interrupted
         self.gaps: list[Gap] = []
 
     def run(self) -> None:

@@ -451,7 +451,10 @@ class RunSession(RuledSession):
         if contents is None or CHECK not in contents.parts or contents.holds_at_once:
             return
         history = self._recall_history()
-        if history is not None and not self.fails_own_check(history):
+        self.is_in_own_check = True
+        is_passing = history is not None and not self.fails_own_check(history)
+        self.is_in_own_check = False
+        if is_passing:
             return
         until_ns = max(self.testbed.now_ns(), silent_from_ns + round(self.plan.checks["converge_within_s"] * 1e9))
         if history is not None:

@@ -74,7 +74,7 @@ def _store_first_key() -> Fernet:
     if not os.path.lexists(path):
         path.parent.mkdir(parents=True, exist_ok=True)
         # Of several first runs, one writes the key. The others wait here, and then read it.
-        with path.with_suffix(".lock").open("a") as lock_file:
+        with path.with_suffix(".lock").open("ab") as lock_file:
             try:
                 portalocker.lock(lock_file, portalocker.LOCK_EX)
             except portalocker.LockException as error:

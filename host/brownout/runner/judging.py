@@ -118,7 +118,8 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
     except BaseException as error:
         if is_from_time_limit(error) and session.record.phase >= RunPhase.CAMPAIGN:
             session.finish_record(finished=False, reason="its test ran out of time")
-            _write_verdict(folder, judging)
+            if not session.is_in_own_check:  # that may hang, and no time limit would end it again
+                _write_verdict(folder, judging)
         raise
 
 

@@ -17,7 +17,7 @@ READERS = {
     " blind_spots causes world_faults",
     "a proven fault makes boards owe something": "voting sites promises membership majority_stalls leaks lockstep wraps"
     " retained_commands check_breaker check_hand_over lost_values",
-    "they ask whether the run had, or still has, any fault": "convergence liveness dead_operations",
+    "they ask whether the run had, or still has, any fault": "convergence liveness dead_operations busy_boards",
     "they date the calm before a fault, or before its late copies": "differences shown_holdings eventually",
     "they show faults as evidence": "wrong_views lagging",
     "it counts the boards that ever were malicious": "check_byzantine",

@@ -41,8 +41,9 @@ def test_tutorial_is_under_eighty_lines() -> None:
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_tutorial_protocol_is_valid(tmp_path: Path, seed: int) -> None:
     verdict_by_check = run_tutorial(tmp_path, seed)
-    # The four others are its own, digests, majority and answers.
-    assert len(verdict_by_check) == len(select_checks(["membership", "bell"])) + 4
+    others = ("bell", "digests", "majority", "answers", "updates")
+    assert len(verdict_by_check) == len(select_checks(["membership", "bell"])) + len(others)
+    assert verdict_by_check.keys() >= set(others)
     assert set(verdict_by_check.values()) == {"valid"}, verdict_by_check
 
 
@@ -77,5 +78,5 @@ def test_tutorial_bug_is_detected(tmp_path: Path) -> None:
     assert result.returncode == 1, result.stderr
     verdict_by_check = {check["name"]: check["verdict"] for check in json.loads(result.stdout)["checks"]}
     assert re.search(r"^invalid +bell +(.+) \.\.\.$", PAGE.read_text(encoding="utf-8"), re.M)[1] in result.stdout
-    assert verdict_by_check.pop("bell") == "invalid"
+    assert verdict_by_check.pop("bell") == verdict_by_check.pop("updates") == "invalid"
     assert set(verdict_by_check.values()) == {"valid"}, verdict_by_check

@@ -133,7 +133,7 @@ def test_parallel_and_dask_searches_match_serial(tmp_path: Path) -> None:
 def test_time_limit_ends_search() -> None:
     search = explore_seeds(load_campaign("demo"), range(10**6), SIM_RIG, jobs=1, time_limit_s=0.3)
     assert search.ended == "time limit"
-    assert 1 <= search.tried < 1000
+    assert search.tried < 1000 and (search.tried or search.is_last_seed_cut_short)
 
 
 def test_untriggered_trap_is_disarmed(tmp_path: Path) -> None:

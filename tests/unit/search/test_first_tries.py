@@ -27,16 +27,21 @@ def always(boards, before):
 """
 
 
-def test_first_seed_finds_what_the_campaign_as_written_shows():
+def test_first_seed_finds_what_the_campaign_as_written_shows(monkeypatch):
+    monkeypatch.delitem(first_tries.STEP_COUNTS, 1)  # the quick loop comes first, and would find it too
     campaign = read_campaign(OWN / "revoked.toml")
     result = try_seed(campaign, SIM_RIG, 1)
     assert (result.violated, result.settings) == (("digests",), ())
     assert draw_run_for_rig(SIM_RIG, campaign, 1).campaign.faults == campaign.faults
 
 
-def test_first_seed_does_not_wait_for_boards_that_chatter(tmp_path):
-    result = try_seed(write_published(tmp_path, "commit-stops-at-older-term"), SIM_RIG, 1)
-    assert result.is_violation and result.calls < 2 * first_tries.MAX_FIRST_CALLS
+def test_first_seed_does_not_wait_for_boards_that_chatter(tmp_path, monkeypatch):
+    monkeypatch.delitem(first_tries.STEP_COUNTS, 1)
+    runs, simulate = [], first_tries.simulate
+    monkeypatch.setattr(first_tries, "simulate", lambda *some, **more: runs.append(simulate(*some, **more)) or runs[-1])
+    first_tries.try_first(write_published(tmp_path, "commit-stops-at-older-term"), SIM_RIG, 1)
+    (written,) = runs
+    assert not written.history.manifest["finished"] and written.calls < 2 * first_tries.MAX_FIRST_CALLS
 
 
 def test_finding_names_a_smaller_number_of_keys(tmp_path):
@@ -67,7 +72,7 @@ def test_seed_repeats_a_find_with_few_steps_that_sound_code_passes(tmp_path, bug
 def test_find_of_an_invariant_is_shortened_and_passes_with_sound_code(tmp_path, seed):
     """The rule breaks in the middle of a trial, where other messages have been left out."""
     planted = write_own(tmp_path / "planted", "ticket", VOTE_NOT_STORED, workload='model = "unique"', check=ONE_LEADER)
-    short = search_quickly(planted, 120_000, seed).shorten()
+    short = search_quickly(planted, 120_000, seed).shorten().campaign
     assert len(short.steps) <= 15 and run_on_sim(short).verdict == "invalid"
     sound = write_own(tmp_path / "sound", "ticket", workload='model = "unique"', check=ONE_LEADER)
     assert run_on_sim(replace(short, sources=sound.sources)).verdict == "valid"
