@@ -78,14 +78,15 @@ STYLES = {
 @pytest.mark.repeats(keep=2)
 @pytest.mark.parametrize("style", STYLES)
 def test_each_style_passes_and_a_bug_in_it_is_found(tmp_path, monkeypatch, style):
-    monkeypatch.setattr(short_search, "STEP_COUNT", 15_000)
     monkeypatch.setattr(short_search, "SEED", Random(style).randrange(1000))
-    for changes, verdict in (([], "valid"), ([NOT_STORED], "invalid")):
+    for changes, verdict in (([NOT_STORED], "invalid"), ([], "valid")):
+        if not changes:  # a search of sound code never ends early
+            monkeypatch.setattr(short_search, "STEP_COUNT", 10_000)
         campaign = write_notes(tmp_path / verdict, *STYLES[style], *changes)
         outcome = short_search.search_briefly(campaign, SIM_RIG, quiet)
         assert outcome.has_judged or outcome.counterexample
         assert bool(outcome.counterexample) == bool(changes)
-        assert explore_seeds(campaign, [1, 2] if changes else [1], SIM_RIG, jobs=1).verdict == verdict
+        assert explore_seeds(campaign, range(1, 11) if changes else [1], SIM_RIG, jobs=1).verdict == verdict
         assert changes or run_on_sim(campaign).verdict == "valid"
 
 

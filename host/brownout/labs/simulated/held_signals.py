@@ -9,6 +9,7 @@ from __future__ import annotations
 import signal
 import threading
 import time
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -17,11 +18,16 @@ from typing import Any
 
 import greenlet
 
+from ...checkers.custom import fails_own_check
 from ...errors import STOP_SIGNALS
 from ...util.time_limits import ALARM_SIGNALS
 from .engine import SimEngine
 
 SAME_SIGNAL_WITHIN_S = 0.1  # `timeout` sends its signal twice: to the command, and to the command's group
+
+
+def _is_in_own_check(frame: FrameType | None) -> bool:
+    return any(caller.f_code is fails_own_check.__code__ for caller, _line in traceback.walk_stack(frame))
 
 
 @contextmanager
@@ -36,7 +42,8 @@ def hold_signals(engine: SimEngine) -> Iterator[None]:
 
     def on_signal(number: int, frame: FrameType | None) -> None:
         nonlocal held_since_s
-        if greenlet.getcurrent() is hub.parent:  # the run waits for the code that drives it, so no step can be torn
+        # No step can be torn while the run waits for the code that drives it, or for the user's check.
+        if greenlet.getcurrent() is hub.parent or _is_in_own_check(frame):
             handlers[number](number, frame)
         elif engine.urgent_call is None:
             held_since_s = time.monotonic()

@@ -84,7 +84,6 @@ def check(run):
     assert search.cluster.executed_call_count < 15_000
 
 
-ROLLOUTS = 200
 SLOW_RETRY = ("        if self.node.now_ms % 200 < 50:\n", "        if self.node.random('retry').below(32) == 0:\n")
 
 
@@ -92,9 +91,9 @@ SLOW_RETRY = ("        if self.node.now_ms % 200 < 50:\n", "        if self.node
 def test_stall_counts_only_if_it_recurs_with_other_random_numbers(tmp_path, monkeypatch, further_tries, is_suspected):
     """Boards ask again at random, and now and then miss their deadline by chance."""
     monkeypatch.setattr(endings, "FURTHER_TRIES", further_tries)
-    search = QuickSearch(write_desk(tmp_path, "", ("next",), SLOW_RETRY, check=EVENTUALLY), SIM_RIG, 1)
+    search = QuickSearch(write_desk(tmp_path, "", ("next",), SLOW_RETRY, check=EVENTUALLY), SIM_RIG, 2)
     with search.running():
-        assert any(search.find_suspect() for _rollout in range(ROLLOUTS)) == is_suspected
+        assert any(search.find_suspect() for _rollout in range(100)) == is_suspected
 
 
 @pytest.mark.parametrize("excluded", ["reset", "duplicate", "hold", "drop", "split"])
