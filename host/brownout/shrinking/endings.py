@@ -28,6 +28,7 @@ ENDING_S = 0.5  # the run then goes on by itself for as long as its checks need
 OPERATIONS_PER_S = 5.0
 HURRIED_LIMIT_S, HURRIED_TIMEOUT_S = 1.5, 0.5
 MARGIN_S = 2.0  # a lasting fault outlasts the deadline by so much
+SETTLING_STEPS_NS = 1_000_000_000
 SLACK_NS = 20_000_000  # the time of a violation may be a little before the step that shows it
 
 
@@ -65,6 +66,10 @@ def iter_drafts(recording: Recording, check: Check) -> Iterator[Draft]:
     healed_ns = history.manifest.get("healed_ns", ended_ns)
     first = TimeConverter(history).convert_times(check.first or {})
     violation_ns = began_ns + round(first["at_s"] * 1e9) + SLACK_NS if "at_s" in first else ended_ns
+    if settling_ns := history.manifest.get("settling_ns"):
+        # The rule was already broken when the boards were left to settle, and that quiet has thousands of idle steps.
+        settled_ns = settling_ns[0] + SETTLING_STEPS_NS
+        violation_ns, ended_ns = min(violation_ns, settled_ns), min(ended_ns, settled_ns)
     deadlines = [entry for entry in first.get("proof", ()) if evidence_type(entry) is EvidenceType.DEADLINE]
 
     def iter_until(until_ns: int, *, needs_ending: bool, **changes: object) -> Iterator[Draft]:
