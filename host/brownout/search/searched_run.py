@@ -40,7 +40,8 @@ FAULT_WORDS = {
 
 def is_search_due(campaign: Campaign) -> bool:
     """A campaign with `expects`, operations or steps aims at one case, and one without faults only measures."""
-    has_own_protocol = campaign.program is None and bool(custom_protocols(campaign.protocols))
+    has_firmware = campaign.program is None and campaign.under_test is None  # those are registered like protocols
+    has_own_protocol = has_firmware and bool(custom_protocols(campaign.protocols))
     is_aimed = bool(campaign.expects or campaign.steps or campaign.workload.operations)
     return campaign.checks.search and has_own_protocol and bool(campaign.kinds) and not is_aimed
 

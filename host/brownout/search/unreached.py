@@ -15,6 +15,7 @@ MAX_NAMED_PLACES = 12
 
 def list_own_places(campaign: Campaign) -> list[Place]:
     files = [f"{name}.py" for name in custom_protocol_names(campaign)] if campaign.program is None else []
+    files = [file for file in files if file in campaign.sources]  # an application's operations have none
     return [place for file in files for place in list_places(file, campaign.sources[file])]
 
 

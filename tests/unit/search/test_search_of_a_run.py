@@ -144,12 +144,13 @@ def test_in_real_time_a_find_starts_no_board(tmp_path, monkeypatch):
     assert "--no-search" in result.document["notes"][-1]
 
 
-def test_which_campaigns_are_searched(tmp_path):
+def test_which_campaigns_are_searched(tmp_path, root):
     campaign = write_notes(tmp_path)
     assert is_search_due(campaign)
     operation = '[[operation]]\nat_s = 0.1\nclient = 1\noperation = "note"\nkey = "k0"\n'
     others = [
         load_campaign("demo"),
+        load_campaign(str(root / "tests/support/applications/tally.toml")),
         replace(campaign, expects=("updates",)),
         write_notes(tmp_path, faults=""),
         write_notes(tmp_path, checks="search = false"),
