@@ -59,7 +59,7 @@ def look_at_messages(monkeypatch, counts, times_s):
         }
         monkeypatch.setattr(decay_news, "gather_costs", lambda _run, bins=bins: CostTable(list(range(300)), bins))
         run = SimpleNamespace(
-            subject=SimpleNamespace(has_clients=True),
+            subject=SimpleNamespace(is_seen_from_outside=False),
             plan=SimpleNamespace(duration_s=len(counts)),
             piece=SimpleNamespace(until_ns=at_s),
             manifest=SimpleNamespace(rung="sim"),
