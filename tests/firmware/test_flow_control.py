@@ -405,7 +405,7 @@ SILENT_ESP32_SCRIPT = """
 import select, time
 sys.path.insert(0, {rom!r})
 import esp32
-esp32.start()
+esp32.start(0, 29)
 from brownout_node.ports import esp_memory
 from brownout_node.transport.mqtt import MqttClient
 

@@ -183,7 +183,7 @@ def test_wait_in_vain_consumes_nothing_and_names_a_skipped_line(tmp_path):
 def test_pattern_sees_prompts_and_finds_each_once(tmp_path):
     program = (
         "import time\nwhile True:\n    print('alive')\n    print('mode auto')\n    print('uart:~$ reset')\n"
-        "    print('gate> ', end='')\n    time.sleep(1)\n    print('open')\n"
+        "    print('gate> ', end='')\n    time.sleep(2)\n    print('open')\n"
     )
     with Lab(write_sensor(tmp_path, program), out=tmp_path) as lab:
         lab["b1"].expect(r"^uart:~\$ reset")

@@ -119,7 +119,7 @@ def list_values(key):
 
 
 def observe(campaign):
-    """`description` and `expects` go into the results, and `explore_without` and `repeat` choose the runs."""
+    """`description` and `expects` go into the results, and `explore_without`, `search` and `repeat` choose the runs."""
     run_plan = plan(campaign, VIRTUAL_RIG if not (campaign.chance or "sim" in campaign.document) else SIM_RIG, 1)
     return (
         run_plan.to_document(),
@@ -127,6 +127,7 @@ def observe(campaign):
         campaign.expects,
         campaign.repeat,
         campaign.explore_without,
+        campaign.checks.search,
         list_ineffective_settings(campaign),
     )
 

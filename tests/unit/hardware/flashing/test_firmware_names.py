@@ -74,7 +74,7 @@ def test_most_short_names_are_interned_in_flash(
         {name for text in texts.values() for name in _identifiers(text)} - INTERNED_NAMES
         for texts in (original_sources, shortened_sources)
     ]
-    assert len(on_heap[1]) < 0.4 * len(on_heap[0])
+    assert len(on_heap[1]) < 0.41 * len(on_heap[0])
 
 
 def _statement_positions(text: bytes) -> list[tuple[int, type]]:

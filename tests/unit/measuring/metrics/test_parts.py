@@ -105,7 +105,9 @@ def test_operation_may_say_that_it_stays_busy(tmp_path):
 @pytest.mark.parametrize(("answer", "word"), [(FULL, "full"), (REFUSED, "refused")])
 def test_answers_about_the_data_are_no_outage_but_are_named(answer, word, tmp_path):
     write_campaign(tmp_path, {"votes_outage_ms": FOR_EVER_MS, "answer": answer})
-    output = run_brownout("run", "parts.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=0).stdout
+    output = run_brownout(
+        "run", "parts.toml", "--rig", "sim", "--seed", "1", "--no-search", folder=tmp_path, code=0
+    ).stdout
     (note,) = [line for line in output.splitlines() if "was last served" in line]
     assert "elect" in note and note.endswith(word) and "outage" not in output
 
@@ -141,7 +143,9 @@ def test_time_without_a_majority_is_the_downtime_of_the_vote_alone(seed, tmp_pat
 @pytest.mark.rest
 def test_parts_appear_on_the_terminal_in_the_report_and_in_the_table_of_faults(tmp_path):
     write_campaign(tmp_path, {"votes_outage_ms": 2000, "news_repair_ms": 900})
-    output = run_brownout("run", "parts.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=0).stdout
+    output = run_brownout(
+        "run", "parts.toml", "--rig", "sim", "--seed", "1", "--no-search", folder=tmp_path, code=0
+    ).stdout
     (folder,) = (tmp_path / "runs").glob("*-parts-1")
     page = (folder / "report.html").read_text(encoding="utf-8")
     for words in ("downtime of elect", "catch-up of news", "catch-up of votes", "votes: median"):
@@ -199,7 +203,7 @@ def test_pace_gives_simulated_boards_the_times_of_the_mock_bench(tmp_path):
     from brownout_virtual.bench.delays import Delays
 
     write_campaign(tmp_path, {}, f'{CUT}[sim]\npace_of = "esp32"\n')
-    run_brownout("run", "parts.toml", "--rig", "sim", "--seed", "1", folder=tmp_path, code=0)
+    run_brownout("run", "parts.toml", "--rig", "sim", "--seed", "1", "--no-search", folder=tmp_path, code=0)
     (folder,) = (tmp_path / "runs").glob("*-parts-1")
     recovery = json.loads((folder / "verdict.json").read_text(encoding="utf-8"))["metrics"]["faults"][0]["recovery"]
     assert recovery["booting_ms"] == pytest.approx(1000 * (Delays.chip_boot_s + Delays.firmware_load_s), abs=50)
