@@ -12,7 +12,10 @@ COUNTEREXAMPLE_FOLDER = "search"  # within the run's folder; it is a run too
 
 
 class SearchRecord(TypedDict):
-    """status: valid, invalid or `not tested`. kind: that of a find. note: a line for the end of the run's screen."""
+    """The stored result of a search.
+
+    status: valid, invalid or `not tested`. kind: that of a find. note: a line for the end of the run's screen.
+    """
 
     status: str
     detail: str

@@ -31,8 +31,9 @@ MAX_ATTACKS = 40
 
 @dataclass
 class SearchOutcome:
-    """counterexample: it fails with the seed `seed`. left_out: what the quick loop could not check, and why.
+    """What a short search has tried and found.
 
+    counterexample: it fails with the seed `seed`. left_out: what the quick loop could not check, and why.
     attack_count: the adversary's runs that could be judged. They take the place of the quick loop where that fails.
     """
 
