@@ -215,7 +215,7 @@ def hunt_mutant(
     from brownout.config.rig.file import load_rig
     from brownout.errors import RigError
     from brownout.labs.simulated.runs import simulate
-    from brownout.search.explore import plan_seed
+    from brownout.search.seed_runs import plan_seed
 
     if Path(brownout_node.__file__).resolve().parent.parent != firmware.resolve():
         raise SystemExit(f"{brownout_node.__file__} is not the firmware in {firmware}")

@@ -103,7 +103,7 @@ def hunt(campaign_name: str, seed_count: int) -> str:
     """Runs in the mutation's own process. Returns how it was caught, or "survived"."""
     from brownout import load_campaign, load_rig, plan, simulate
     from brownout.errors import RigError
-    from brownout.search.explore import try_seed
+    from brownout.search.one_seed import try_seed
 
     campaign, rig = load_campaign(campaign_name), load_rig("sim")
     try:

@@ -21,7 +21,8 @@ from typing import Any
 
 from brownout.config.campaign.file import load_campaign
 from brownout.config.rig.file import load_rig
-from brownout.search.explore import ExplorationResult, explore_seeds
+from brownout.search.explore import explore_seeds
+from brownout.search.seed_results import ExplorationResult
 from brownout.util import resources
 from brownout.util.plurals import format_count
 

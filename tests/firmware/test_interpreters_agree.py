@@ -26,7 +26,7 @@ from brownout.config.campaign.workload import PlannedOperation, WorkloadPlan
 from brownout.config.rig.file import load_rig
 from brownout.history.types import Outcome
 from brownout.labs.simulated.runs import simulate
-from brownout.search.explore import plan_seed
+from brownout.search.seed_runs import plan_seed
 from brownout.util.toml_reader import TomlTable
 from patched_firmware import apply_board_layout, copy_and_patch_firmware, copy_firmware_with_bug
 from thoroughness import IS_LONG_RUN, quick_or_long

@@ -13,7 +13,7 @@ from brownout.errors import RigError
 from brownout.execution.session import RunSession
 from brownout.history.folder import RunFolder
 from brownout.labs.simulated.testbed import SimTestbed
-from brownout.search.explore import plan_seed
+from brownout.search.seed_runs import plan_seed
 
 EXTRA_S = 45
 MAX_SEEDS = 2000

@@ -11,7 +11,7 @@ from brownout.errors import UsageError
 from brownout.history.types import FaultStage
 from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.runs import Simulated
-from brownout.search.explore import try_seed
+from brownout.search.one_seed import try_seed
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, parse_schedule, run_on_sim
 from thoroughness import quick_or_long
 

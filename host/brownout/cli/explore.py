@@ -39,7 +39,7 @@ from .screen import Layout, Line, create_layout, is_screen_folded, print_lines, 
 
 if TYPE_CHECKING:
     from .. import Campaign, Rig
-    from ..search.explore import ExplorationResult
+    from ..search.seed_results import ExplorationResult
 
 EXIT_INTERNAL_ERROR = 70
 MAX_FOLDED_SEEDS, MAX_FINDING_LINES = 3, 3
@@ -333,7 +333,7 @@ def rerun_seed(campaign: Campaign, rig: Rig, seed: int, folder: Path, as_json: b
     from ..execution.recording.rerun_command import CAMPAIGN_COPY
     from ..protocols.user_code import discard_prints
     from ..search.assumptions import list_changed_settings
-    from ..search.explore import draw_run_for_rig
+    from ..search.seed_runs import draw_run_for_rig
 
     with discard_prints():
         variation = draw_run_for_rig(rig, campaign, seed)

@@ -18,9 +18,9 @@ from ..protocols.registry import single_board_config
 from ..protocols.user_code import discard_prints
 from .adversary.attack import Attack
 from .custom_protocols import custom_protocol_names, list_option_values
-from .explore import simulate_seed
 from .full_journals import count_filling_requests
 from .quick.search import STEPS_PER_CALL, Counterexample, Find, LargeRuns, QuickSearch, find_obstacle
+from .seed_runs import simulate_seed
 
 TASK = "searching for bugs"
 SEED = 1

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 from brownout.cli import last_find
-from brownout.search import explore
+from brownout.search import one_seed
 from brownout.search.shrink import shrink
 from cli_runner import run_brownout, run_brownout_json
 from notes_protocol import add, write_notes
@@ -20,7 +20,7 @@ def ring_alarm(*_arguments, **_options):
 
 def test_explore_cuts_a_seed_short_and_says_so(tmp_path, monkeypatch):
     write_notes(tmp_path)
-    monkeypatch.setattr(explore, "try_first", ring_alarm)
+    monkeypatch.setattr(one_seed, "try_first", ring_alarm)
     screen = run_brownout("explore", "notes.toml", "--time-limit", "5m", "--jobs", "1", folder=tmp_path, code=3).stdout
     assert "cut the last seed short" in screen
 

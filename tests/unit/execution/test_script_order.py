@@ -10,7 +10,7 @@ from brownout.config.campaign.plan_file import parse_plan
 from brownout.errors import UsageError
 from brownout.labs.simulated.counterpart import simulate_counterpart
 from brownout.labs.simulated.rig_model import RigModel
-from brownout.search.explore import try_seed
+from brownout.search.one_seed import try_seed
 from patched_firmware import copy_firmware_with_bug
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, run_on_sim
 

@@ -21,7 +21,8 @@ from brownout.hardware.flashing.uf2 import encode_uf2
 from brownout.labs import emulated
 from brownout.labs.emulated.image import build_file_system, load_program_flash
 from brownout.protocols.registry import single_board_config
-from brownout.search.explore import draw_run_for_rig, explore_seeds
+from brownout.search.explore import explore_seeds
+from brownout.search.seed_runs import draw_run_for_rig
 from brownout.search.swarm import draw_swarm_run
 from esp32_images import random_program_image, stock_micropython_image
 from littlefs_images import read_littlefs_image

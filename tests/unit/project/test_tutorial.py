@@ -13,7 +13,7 @@ from brownout.config.campaign.file import read_campaign
 from brownout.config.campaign.planner import plan
 from brownout.config.rig.file import load_rig
 from brownout.labs.simulated.runs import simulate
-from brownout.search.explore import try_seed
+from brownout.search.one_seed import try_seed
 from protocol_checks import select_checks
 
 pytestmark = pytest.mark.rest

@@ -13,7 +13,9 @@ from brownout.search.adversary.attack import Attack
 from brownout.search.adversary.chase import DEPTH_CHOICES, Chase
 from brownout.search.adversary.cues import CueFinder
 from brownout.search.adversary.tactics import Means
-from brownout.search.explore import THEME_PERIOD, draw_seed, explore_seeds, try_seed
+from brownout.search.explore import explore_seeds
+from brownout.search.one_seed import try_seed
+from brownout.search.seed_runs import THEME_PERIOD, draw_seed
 from brownout.search.shrink.reductions import remove_board
 from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, list_published_bugs, write_protocol
 from cli_runner import run_in_process

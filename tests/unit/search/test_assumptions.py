@@ -7,7 +7,9 @@ from brownout import plan, read_campaign, simulate
 from brownout.cli.explore import list_warnings
 from brownout.search.adversary.attack import Attack
 from brownout.search.custom_protocols import list_time_options, list_waits_ms
-from brownout.search.explore import UNREPEATED, draw_run_for_rig, explore_seeds, try_seed
+from brownout.search.explore import explore_seeds
+from brownout.search.one_seed import try_seed
+from brownout.search.seed_runs import UNREPEATED, draw_run_for_rig
 from brownout.subjects.protocols.examples import create_example
 from sim_runner import SIM_RIG
 from small_election import write_election

@@ -16,8 +16,10 @@ from brownout.config.rig.file import load_rig
 from brownout.history.types import BoardEvent, History
 from brownout.labs.simulated.runs import Simulated, simulate
 from brownout.search.coverage import coverage_states
-from brownout.search.explore import explore_seeds, plan_seed, try_seed
+from brownout.search.explore import explore_seeds
 from brownout.search.novelty import MAX_CURVE_POINTS, MIN_SEEDS, CoverageGrowth
+from brownout.search.one_seed import try_seed
+from brownout.search.seed_runs import plan_seed
 from hypothesis import given
 from hypothesis import strategies as st
 from thoroughness import quick_or_long
@@ -28,7 +30,7 @@ RIG = load_rig("sim")
 PRINT_STATES_SCRIPT = """
 import json, sys
 from brownout import load_campaign, load_rig
-from brownout.search.explore import try_seed
+from brownout.search.one_seed import try_seed
 print(json.dumps({name: sorted(try_seed(load_campaign(name), load_rig("sim"), 3).met) for name in sys.argv[1:]}))
 """
 

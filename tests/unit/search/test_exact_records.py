@@ -8,7 +8,7 @@ from brownout import load_campaign, plan, simulate
 from brownout.config.campaign.toml_format import format_campaign
 from brownout.labs.simulated.factories import BoardFactories
 from brownout.protocols.registry import MESSAGE_IDS
-from brownout.search.explore import plan_seed
+from brownout.search.seed_runs import plan_seed
 from brownout.search.shrink.failure_oracle import FailureOracle
 from brownout.search.shrink.shrink import _measure_size
 from brownout.shrinking.explicit import FailedRun, make_exact_campaign

@@ -25,7 +25,10 @@ from brownout.labs.simulated.network import NetworkNoise
 from brownout.labs.simulated.runs import simulate
 from brownout.protocols.registry import single_board_config
 from brownout.search import endings, themes
-from brownout.search.explore import ExplorationResult, SeedResult, explore_seeds, plan_seed, try_seed
+from brownout.search.explore import explore_seeds
+from brownout.search.one_seed import try_seed
+from brownout.search.seed_results import ExplorationResult, SeedResult
+from brownout.search.seed_runs import plan_seed
 from brownout.search.swarm import MAX_FAULTY_S, MAX_LEARNERS, PROGRESS_TIMEOUT_S, REROUTE_TIMEOUT_S, draw_swarm_run
 from brownout.util import resources
 from cli_runner import BROWNOUT_ARGV

@@ -6,7 +6,7 @@ import pytest
 from brownout.config.campaign.file import load_campaign
 from brownout.config.rig.file import load_rig
 from brownout.search import fault_patterns, themes
-from brownout.search.explore import try_seed
+from brownout.search.one_seed import try_seed
 from brownout.search.swarm import draw_swarm_run
 
 pytestmark = pytest.mark.rest

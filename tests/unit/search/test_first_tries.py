@@ -6,7 +6,9 @@ from dataclasses import replace
 import pytest
 from brownout import read_campaign
 from brownout.search import first_tries
-from brownout.search.explore import draw_run_for_rig, explore_seeds, try_seed
+from brownout.search.explore import explore_seeds
+from brownout.search.one_seed import try_seed
+from brownout.search.seed_runs import draw_run_for_rig
 from cli_runner import run_brownout
 from quick_searches import EVENTS, NOT_STORED, OWN, search_quickly, write_desk, write_own, write_published
 from sim_runner import SIM_RIG, run_on_sim

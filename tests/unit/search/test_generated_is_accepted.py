@@ -9,7 +9,7 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.config.faults.kinds import KINDS
 from brownout.errors import UsageError
 from brownout.search.adversary.attack import Attack
-from brownout.search.explore import THEME_PERIOD, draw_seed
+from brownout.search.seed_runs import THEME_PERIOD, draw_seed
 from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.explicit import read_failed_run
 from sim_runner import SIM_RIG

@@ -6,7 +6,8 @@ import pytest
 from brownout import read_campaign
 from brownout.contracts import quiet
 from brownout.search import short_search
-from brownout.search.explore import explore_seeds, try_seed
+from brownout.search.explore import explore_seeds
+from brownout.search.one_seed import try_seed
 from brownout.search.quick.search import LargeRuns, QuickSearch
 from brownout.search.unreached import describe_unreached
 from cli_runner import run_brownout, run_brownout_json

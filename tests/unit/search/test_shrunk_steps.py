@@ -19,7 +19,7 @@ from brownout.config.campaign.toml_format import format_campaign
 from brownout.errors import UsageError
 from brownout.history.types import Check, Verdict
 from brownout.labs.simulated.network import NetworkNoise
-from brownout.search.explore import plan_seed
+from brownout.search.seed_runs import plan_seed
 from brownout.search.shrink.failure_oracle import violated_checks
 from brownout.search.shrink.shrink import shrink_run
 from brownout.shrinking.endings import Draft, iter_drafts

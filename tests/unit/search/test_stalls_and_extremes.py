@@ -11,8 +11,9 @@ from brownout.cli import main
 from brownout.config.campaign.file import load_campaign
 from brownout.labs.simulated.runs import simulate
 from brownout.search import endings, extremes, rare_conditions, themes
-from brownout.search.explore import THEME_PERIOD, explore_seeds, plan_seed
+from brownout.search.explore import explore_seeds
 from brownout.search.limits import watch_limits
+from brownout.search.seed_runs import THEME_PERIOD, plan_seed
 from brownout.search.swarm import draw_swarm_run
 from brownout_node.core import gossip, vote
 from brownout_node.storage.journal import Journal

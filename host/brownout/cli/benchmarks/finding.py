@@ -15,7 +15,7 @@ from pathlib import Path
 from ... import load_rig, read_campaign
 from ...errors import RigError
 from ...search.custom_protocols import forget_trials
-from ...search.explore import try_seed
+from ...search.one_seed import try_seed
 from ...subjects.protocols.published_bugs import CAMPAIGN_FILE, PublishedBug, list_published_bugs, write_protocol
 from .measurements import Measurement
 from .workbench import Workbench

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ... import load_rig, plan, read_campaign, simulate
 from ...config.campaign.file import Campaign
-from ...search.explore import try_seed
+from ...search.one_seed import try_seed
 from .measurements import Measurement
 from .workbench import Workbench
 

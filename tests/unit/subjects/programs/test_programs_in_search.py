@@ -16,7 +16,8 @@ from brownout.labs.simulated.runs import Simulated
 from brownout.protocols.programs.bodies import has_matching_body, matches_pattern
 from brownout.protocols.programs.lines import encode_json, parse_effects
 from brownout.search import themes
-from brownout.search.explore import THEME_PERIOD, explore_seeds
+from brownout.search.explore import explore_seeds
+from brownout.search.seed_runs import THEME_PERIOD
 from register_nodes import apply_replacements
 from sim_runner import SIM_RIG, run_on_sim, verdicts_by_check
 from simulated_mishaps import BOARD_AWAY, Mishap, simulate_mishaps

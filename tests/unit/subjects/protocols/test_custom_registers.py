@@ -9,7 +9,8 @@ import pytest
 from brownout import UsageError, read_campaign
 from brownout.cli import main
 from brownout.protocols.imports import check_imports, check_schema_use
-from brownout.search.explore import THEME_PERIOD, explore_seeds
+from brownout.search.explore import explore_seeds
+from brownout.search.seed_runs import THEME_PERIOD
 from sim_runner import SIM_RIG, run_on_sim, verdicts_by_check
 from thoroughness import quick_or_long
 
