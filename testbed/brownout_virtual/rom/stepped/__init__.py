@@ -12,6 +12,8 @@ from . import caught_errors, clock, filesystems, polling, sockets, tasks, thread
 
 stdin = sockets.Console()
 _BLOCK_DEVICE_CALL_US = 50
+_LOADING_US = 50000
+_booted_us = turns.now_us
 _noise_state = turns.SEED
 
 
@@ -80,9 +82,14 @@ def _adapt_boot_rom():
         setattr(rom.Region, name, _make_uninterruptible(getattr(rom.Region, name)))
 
 
+def start_clock():
+    """Called when the stand-ins are loaded. That takes a fixed time, so that a change of them moves no run."""
+    turns.wait(_booted_us + _LOADING_US)
+    turns.release(False)
+
+
 def run(run_program, names):
     """Runs the program, and then stays at a prompt that takes no input."""
-    turns.release(False)
     try:
         run_program(names)
     except BaseException as error:

@@ -59,9 +59,9 @@ class poll:
             ready = self._list_ready()
         else:
             is_endless = timeout_ms is None or timeout_ms < 0
-            ready = (
-                turns.wait(turns.FOREVER if is_endless else turns.now_us + 1000 * timeout_ms, self._list_ready) or []
-            )
+            until_us = turns.FOREVER if is_endless else turns.now_us + 1000 * timeout_ms
+            # This is also how asyncio sleeps. If it waits for no stream, data that arrives need not wake it.
+            ready = turns.wait(until_us, self._list_ready if self._entries else None) or []
         if is_one_shot:
             for stream, _events in ready:
                 self.modify(stream, 0)

@@ -11,6 +11,7 @@ from _thread import exit, get_ident  # noqa: F401
 from . import turns
 
 _LOCK_US = 20
+_TURNS_BEFORE_NAPS, _NAP_US = 50, 2000000
 _STACK_BYTES = 512 * 1024
 _threads = []  # the running one first, and the others in the order of their turns
 
@@ -21,6 +22,7 @@ class _Thread:
     def __init__(self):
         self.until_us, self.has_news, self.has_run = 0, False, False
         self.is_watching = False  # it waits for something else than the time
+        self.turns_until_naps = -1  # negative for a thread that takes none
         self.is_ready = None  # tells whether that has happened
         self.baton = _thread.allocate_lock()
         self.baton.acquire()
@@ -46,9 +48,18 @@ def _choose_next():
 
 def _switch(until_us, is_watching, is_ready):
     own = _threads[0]
+    if own.turns_until_naps:
+        own.turns_until_naps -= 1
+    else:
+        until_us, is_watching = max(until_us, turns.now_us + _NAP_US), False
     own.until_us, own.is_watching, own.is_ready = until_us, is_watching, is_ready
     _choose_next().baton.release()
     own.baton.acquire()
+
+
+def allow_naps():
+    """For the running thread, if nothing can notice what it does. It still runs now and then, since it may crash."""
+    _threads[0].turns_until_naps = _TURNS_BEFORE_NAPS
 
 
 def list_others():

@@ -3,7 +3,7 @@
 Time passes when the program waits, and by a fixed amount at each branch of its code, so that even `while True: pass`
 lets timers and other boards run. Branches can be counted because the interpreter runs one scheduled callback at each.
 That callback takes the host far longer than the branch, so what programs call in a tight loop has few branches here.
-Once a program has computed for a whole turn, a function in C takes the callback's place at three branches of four.
+Until a turn is nearly over, a function in C also takes the callback's place at three branches of four: a stride.
 """
 
 import os
@@ -26,13 +26,18 @@ _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
 _SPARE_STACK_BYTES = const(8000)  # enough for `_count_branches` to end a turn
 _LAST_CALL_BYTES = const(500)  # about what one call of a function takes
 _SHOW_STACKS = const(-1)  # in place of the horizon
+_TAKEN_BYTES, _IS_DEAF = const(4), const(5)  # places in a message
 _WAIT, HALT, READ, PEEK, READ_LINE = range(5)
 
 _to_lab, _from_lab, requests, now_us, SEED, KEEPS_TASKS, KEEPS_ERRORS_FROM_US = map(int, os.getenv("STEPPED").split())
 _to_lab, _from_lab, requests, _console = open(_to_lab, "wb"), open(_from_lab, "rb"), open(requests, "wb"), open(1, "wb")
-_message, _answer = array("q", (0, 0, 0, 0)), array("q", (0, 0, 0, 0, 0))
+_message, _answer = array("q", (0,) * 6), array("q", (0,) * 8)
 _fetched = memoryview(bytearray(4096))  # allocated once, so that a MemoryError leaves nothing in the pipe
-_schedule, _do_nothing = micropython.schedule, id
+# The data that has come with the turn, and lies in `_fetched`: its descriptor, its size, and how much has been read.
+_ahead_descriptor = -1
+_ahead_bytes = _taken_bytes = 0
+_schedule = micropython.schedule
+_do_nothing = _at_other_branches = id
 _turn_us = now_us  # when this turn began
 _thread_turn_us = now_us  # when the running thread got its share of it
 _turn_end_us = now_us + _TURN_US
@@ -40,6 +45,8 @@ _strides_until_us = 0  # before this time, branches are counted four at a time
 _horizon_us = 0  # before this time, nothing happens outside the board
 readable = writable = failed = 0  # with a bit for each file descriptor
 descriptors = select.poll()  # those of the sockets; it reports the ones that have been closed
+wifi_gone_ms = 0  # when the access point last went
+has_interrupt = False  # data that arrives can interrupt the program, so it has to end any sleep
 _callbacks = []
 _spun_turns = 0  # in a row, without a wait or a rest
 _is_held, _is_counting, _is_in_callback = True, False, False
@@ -68,6 +75,7 @@ def _measure_stack_limit():
 _stack_limit_bytes = _measure_stack_limit()
 _deep_stack_bytes = _stack_limit_bytes - _SPARE_STACK_BYTES
 _last_deep_bytes = 0
+_shallow_stack_bytes = _stack_limit_bytes // 2  # from here, no stride can reach the limit
 
 
 def _count_branches(duration_us):
@@ -76,21 +84,26 @@ def _count_branches(duration_us):
         _is_counting = False
         return
     now_us += duration_us
-    is_striding, used_bytes = now_us < _strides_until_us, stack_use()
+    used_bytes = stack_use()
+    is_striding, at_other_branches = (
+        now_us < _strides_until_us and used_bytes < _shallow_stack_bytes,
+        _at_other_branches,
+    )
     # A callback that overflows the stack leaves the interpreter's scheduler locked for good. So no turn ends near the
     # limit, and the last branches of a runaway recursion are left to the function in C. If each call has several
     # branches, that is not enough, and counting stops until `release` takes it up again.
     if used_bytes > _deep_stack_bytes:
         left_bytes, is_same_call = _stack_limit_bytes - used_bytes, used_bytes == _last_deep_bytes
         is_striding, _last_deep_bytes = left_bytes < _LAST_CALL_BYTES, used_bytes
+        at_other_branches = _do_nothing
         if is_same_call and left_bytes < 4 * _LAST_CALL_BYTES:
             _is_counting = False
             return
     if is_striding:
-        enqueue, do_nothing = _schedule, _do_nothing  # looking up a global takes longer than these calls
-        enqueue(do_nothing, None)
-        enqueue(do_nothing, None)
-        enqueue(do_nothing, None)
+        enqueue = _schedule  # looking up a global takes longer than these calls
+        enqueue(at_other_branches, None)
+        enqueue(at_other_branches, None)
+        enqueue(at_other_branches, None)
         enqueue(_count_branches, _STRIDE_US)
         return
     _schedule(_count_branches, _BRANCH_US)
@@ -103,8 +116,11 @@ def _count_branches(duration_us):
 
 def call_at_each_branch(function):
     """Takes no simulated time. The usual run does without, since it would take the host's."""
-    global _count_branches
+    global _count_branches, _at_other_branches
     count_branches = _count_branches
+
+    def _at_other_branches(_nothing):
+        function()
 
     def _count_branches(duration_us):
         function()
@@ -155,22 +171,22 @@ def schedule(function, argument):
     global _turn_end_us, _strides_until_us
     if len(_callbacks) >= _MAX_CALLBACKS:
         raise RuntimeError("schedule queue full")
+    _strides_until_us = 0
+    for _ in range(4):  # These branches end a stride that is under way.
+        pass
     _callbacks.append((function, argument))
     _turn_end_us = _strides_until_us = 0
 
 
 def pause():
     """Ends this turn, and goes on as soon as the lab has caught up."""
-    global _spun_turns, _strides_until_us
+    global _spun_turns
     if now_us < _turn_end_us:  # it has already ended, at the caller's last branch
         return
-    is_whole_turn = now_us >= _turn_us + _TURN_US
     _spun_turns += 1
     if _spun_turns == _SPINNING_TURNS:
         requests.write("spins\n")
     wait(now_us)
-    # The last branches of a turn are counted singly, so that a timer can still interrupt the program at any of them.
-    _strides_until_us = (_turn_end_us - _STRIDE_US) * is_whole_turn
 
 
 def wait(until_us, is_ready=None):
@@ -196,7 +212,9 @@ def wait(until_us, is_ready=None):
             if switch_thread:
                 switch_thread(wake_us, bool(is_ready or check_timers), is_ready)
             else:
+                _message[_IS_DEAF] = not (is_ready or has_interrupt)
                 end_turn(wake_us)
+                _message[_IS_DEAF] = False
             if unwind:
                 unwind(is_spinning)
             has_waited = True
@@ -228,13 +246,15 @@ def report_closed_sockets():
 
 def end_turn(until_us):
     global now_us, _turn_us, _horizon_us, readable, writable, failed, unwind
+    global wifi_gone_ms, _ahead_descriptor, _ahead_bytes
     report_closed_sockets()
     # The lab empties both files after each turn. If there is nothing in them, it need not know of a short wait.
     if until_us < _horizon_us and not requests.tell() and not _console.tell():
         now_us = until_us
     else:
         ask_lab(_WAIT, now_us, until_us)
-        now_us, _horizon_us, readable, writable, failed = _answer
+        now_us, _horizon_us, readable, writable, failed, wifi_gone_ms, _ahead_descriptor, _ahead_bytes = _answer
+        _from_lab.readinto(_fetched, _ahead_bytes)
         if _horizon_us == _SHOW_STACKS:
             unwind = __import__("stock.unwinding").unwinding.begin
     _turn_us = now_us
@@ -243,15 +263,33 @@ def end_turn(until_us):
 
 def begin_thread_turn():
     """Each thread may compute for a whole turn, however much of the board's turn the others have used."""
-    global _thread_turn_us, _turn_end_us
+    global _thread_turn_us, _turn_end_us, _strides_until_us
     _thread_turn_us, _turn_end_us = now_us, now_us + _TURN_US
+    # The last branches of a turn are counted singly, so that a timer can still interrupt the program at any of them.
+    _strides_until_us = _turn_end_us - _STRIDE_US
 
 
 def ask_lab(kind, first, second):
+    """The lab keeps the data that has come with the turn until this tells it how much the program has read."""
+    global _ahead_descriptor, _taken_bytes
+    _message[_TAKEN_BYTES] = _taken_bytes
+    _ahead_descriptor, _taken_bytes = -1, 0
     _message[0], _message[1] = kind, _turn_us
     _message[2], _message[3] = first, second
     _to_lab.write(_message)
     _from_lab.readinto(_answer)
+
+
+def take_ahead(descriptor, size):
+    """Returns so many of the bytes that have come with the turn; None unless they are all there."""
+    global readable, _taken_bytes
+    # No branch lies between this test and the taking, since the turn could end there.
+    start = _taken_bytes
+    size *= (descriptor == _ahead_descriptor) & (start + size <= _ahead_bytes) & (size > 0)
+    data = bytes(_fetched[start : start + size])
+    _taken_bytes = start + size
+    readable &= ~(((size > 0) & (_taken_bytes == _ahead_bytes)) << descriptor)
+    return data or None
 
 
 def fetch(kind, descriptor, size):
@@ -259,6 +297,8 @@ def fetch(kind, descriptor, size):
     global readable
     was_held = hold()
     try:
+        if descriptor == _ahead_descriptor and kind == READ:
+            return take_ahead(descriptor, min(size, _ahead_bytes - _taken_bytes)) or b""
         ask_lab(kind, descriptor, min(size, len(_fetched)))
         _from_lab.readinto(_fetched, _answer[0])
         if not _answer[1]:

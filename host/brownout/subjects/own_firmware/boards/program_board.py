@@ -14,6 +14,7 @@ import zlib
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import asdict
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -69,6 +70,11 @@ def _list_i2c_addresses(source: str) -> list[int]:
     named = {int(number, 0) for number in I2C_ADDRESS.findall(source)}
     # A program may take the first address for that of its display, so the usual ones stay in front.
     return usual + sorted(named.intersection(I2C_ADDRESS_RANGE).difference(usual))
+
+
+@lru_cache(maxsize=8)  # a search makes the same boards for each seed
+def _compress_image(image: bytes) -> bytes:
+    return zlib.compress(image, 1)
 
 
 def describe_board(
@@ -152,7 +158,7 @@ class ProgramBoard(Chip):
         self._settings |= {"surroundings_file": str(self._surroundings_file), "clock_file": str(self._clock_file)}
         self.world = BoardWorld(image.with_suffix(".world"))
         self._settings["world_file"] = str(self.world.path)
-        self._fresh_image = zlib.compress(image.read_bytes(), 1)
+        self._fresh_image = _compress_image(image.read_bytes())
         self._fresh_names = set(self._settings)  # the program adds others, such as the contents of its NVS
         self._powered_us = 0
         self.on_radio: Callable[[Mapping[str, Any] | None], None] = lambda _report: None  # None: the program stopped
@@ -211,9 +217,12 @@ class ProgramBoard(Chip):
     def set_surroundings(self, surroundings: Mapping[str, Any]) -> None:
         if surroundings != self._surroundings:
             self._surroundings = surroundings
-            draft = self._surroundings_file.with_suffix(".draft")  # the program must never read half of it
-            draft.write_text(json.dumps(surroundings), encoding="utf-8")
-            draft.replace(self._surroundings_file)
+            self._write_surroundings(json.dumps(surroundings).encode())
+
+    def _write_surroundings(self, text: bytes) -> None:
+        draft = self._surroundings_file.with_suffix(".draft")  # the program must never read half of it
+        draft.write_bytes(text)
+        draft.replace(self._surroundings_file)
 
     def read_clock_steps_ms(self) -> int:
         """The sum of all steps of its wall clock, from where the program's `time` takes it."""

@@ -16,7 +16,8 @@ from ....labs.components import flash_image
 from ....labs.components.broker import HOST
 from ....labs.components.chip import ChipModel
 from ....labs.components.process import LabError
-from ..projects.project import START_FILES, load_project
+from ..projects.output_threads import find_output_threads
+from ..projects.project import START_FILES, Project, load_project
 from .error_constants import fold_error_constants
 from .program_board import ProgramBoard, describe_board
 from .radio.links import DirectLinks
@@ -53,6 +54,20 @@ def _build_image(geometry: flash_image.Geometry, files: tuple[tuple[str, bytes],
         path = Path(folder) / "flash.bin"
         flash_image.create(path, geometry, dict(_compile_if_large(name, data, Path(folder)) for name, data in files))
         return path.read_bytes()
+
+
+def _list_output_threads(project: Project, settings: Mapping[str, Any]) -> list[str]:
+    """None if the campaign observes a pin, since such a thread could drive it."""
+    observed = settings.get("observed", {})
+    if observed.get("pins"):
+        return []
+    entries = [*observed.get("expressions", ()), *settings["watched"].get("expressions", ())]
+    expressions = tuple(text for _name, text, _used_names in entries)
+    if any("machine" in text for text in expressions):
+        return []
+    sources = tuple(data for name, data in project.files.items() if name in project.modules)
+    has_bytecode = any(name.endswith(".mpy") for name in project.modules)  # which cannot be read
+    return [] if has_bytecode else find_output_threads(sources, expressions)
 
 
 @dataclass(frozen=True)
@@ -105,6 +120,7 @@ class ProjectBoards:
             settings = links.complete_settings(name, settings | {"watched": self.watched})
             if observed := self.roles.get(name, {}).get("observed"):
                 settings["observed"] = observed
+            settings["output_threads"] = _list_output_threads(project, settings)
             files = fold_error_constants(files, settings["error_constants"], settings["chip"]["missing_errors"])
             image.write_bytes(_build_image(model.geometry, tuple(files.items())))
             board = create_board(name, model, image, serial_folder / name, settings)

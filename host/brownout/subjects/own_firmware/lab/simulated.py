@@ -97,6 +97,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     inspected_board = ""  # the one whose stacks will be taken
     keeps_errors_from_ns: int | None = None  # on that board
     connect: Any = None  # there are no clients
+    _is_collection_due = False
 
     def __init__(self, rig: Rig, plan: Plan, directory: Path | None, progress: Progress) -> None:
         assert plan.under_test is not None
@@ -151,7 +152,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             self.observer.on_mqtt_message,
             lambda warning: self.progress(warning, 1, 1),
         )
-        self.lab.proxy.on_event = partial(self.engine.call_at, 0, self.collect_link_events)
+        self.lab.proxy.on_event = self._collect_link_events_soon
         for name, board in self.boards.items():
             board.on_stop = partial(self._on_program_stop, name)
         if self.inspected_board:
@@ -204,7 +205,14 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
             fields = self._stand_ins.mask(event.fields)  # Otherwise the hash would confirm a guess of a secret.
             self._trace.update(f"{event.received_ns} {event.board} {event.kind} {fields}\n".encode())
 
+    def _collect_link_events_soon(self) -> None:
+        """A message to several boards makes many events at one instant, which are collected together."""
+        if not self._is_collection_due:
+            self._is_collection_due = True
+            self.engine.call_at(0, self.collect_link_events)
+
     def collect_link_events(self) -> None:
+        self._is_collection_due = False
         self.observer.on_link_events(self.lab.proxy.pop_events())
 
     # What faults and inputs need.

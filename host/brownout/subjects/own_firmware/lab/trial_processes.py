@@ -14,6 +14,7 @@ import signal
 import subprocess
 import sys
 import threading
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from importlib import import_module
@@ -22,7 +23,10 @@ from typing import Any
 
 from ....contracts import Progress
 from ....errors import CannotStartError, RigError, TerminationInterrupt, UsageError
+from ....util.dropped_interrupts import raise_dropped_interrupts
 
+STOP_REQUEST_COUNT = 3
+STOP_WITHIN_S = 7.0  # a trial on a busy machine takes some seconds to close its lab and its record
 TrialError = RigError | UsageError
 Job = Callable[..., object]
 SHARED_MODULES = (".session", ".testbed", "..report", "....labs.virtual.kind")
@@ -86,8 +90,12 @@ def _run_job(job: Job, input_fd: int, outcome: Connection) -> None:
         raise TerminationInterrupt
 
     def wait_for_end_of_input() -> None:
+        """A user's check may catch the interrupt, so it is repeated. The lab ends with this process in any case."""
         os.read(input_fd, 1)
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        for _request in range(STOP_REQUEST_COUNT):
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+            time.sleep(STOP_WITHIN_S)
+        os.kill(os.getpid(), signal.SIGKILL)
 
     def report_progress(task: str, *_counts: int) -> None:
         nonlocal is_lab_up
@@ -95,7 +103,7 @@ def _run_job(job: Job, input_fd: int, outcome: Connection) -> None:
             is_lab_up = True
             outcome.send((False, None))
 
-    with suppress(KeyboardInterrupt, BrokenPipeError):
+    with suppress(KeyboardInterrupt, BrokenPipeError), raise_dropped_interrupts():
         signal.signal(signal.SIGTERM, interrupt)
         threading.Thread(target=wait_for_end_of_input, daemon=True).start()
         failure = None

@@ -14,6 +14,7 @@ import warnings
 from codecs import BOM_UTF8
 from collections.abc import Container, Iterable, Iterator, Mapping, MutableMapping
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path, PurePosixPath
 
 from ....config.campaign.under_test import ESP32, PICO_W, is_index_url
@@ -383,7 +384,12 @@ def _find_module_run_by_name(node: ast.AST) -> str:
     return ""
 
 
-def _find_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
+@lru_cache(maxsize=512)  # a search loads the project anew for each seed
+def _find_imports(name: str, source: bytes) -> tuple[tuple[str, bool], ...]:
+    return tuple(_iter_imports(name, source))
+
+
+def _iter_imports(name: str, source: bytes) -> Iterator[tuple[str, bool]]:
     """Yields what may be a module that this file imports, and whether it is prepared for an ImportError."""
     tree = parse_source(source)
     guarded = {

@@ -155,6 +155,8 @@ def _hide_built_in_btree():
 
 
 def _replace_modules():
+    folders = sys.path[:]
+    sys.path[:] = [".frozen", "/rom"]  # Otherwise each import would first search the flash, whose driver is slow.
     import asyncio  # first, since its C part needs the interpreter's own clock
 
     from . import clock, errors, interpreter, new_files, packing, polling, sockets, stack, system, system_os, threads
@@ -188,6 +190,7 @@ def _replace_modules():
     if settings["has_espnow"]:  # compiling it later would take memory that the program may need by then
         import espnow  # noqa: F401
     sys.modules["umachine"], sys.modules["_thread"] = machine, threads
+    sys.path[:] = folders
 
 
 def run(names):
@@ -217,6 +220,8 @@ def _run_program(names):
     from . import heap, stack, timers
 
     heap.divide()
+    if stepped:
+        stepped.start_clock()
     try:
         stack.call_with_stack(chip["stack_bytes"], brownout_rom.run, names)
     except Exception as error:

@@ -46,7 +46,9 @@ IPPROTO_IP, IPPROTO_TCP, IPPROTO_UDP, IP_ADD_MEMBERSHIP, IP_DROP_MEMBERSHIP, TCP
 MSG_PEEK, MSG_DONTWAIT = 2, 0x40  # Linux's, since they are passed on
 _MAX_SOCKETS = 10  # an ESP32's
 _CONNECT_TIMEOUT_S = 18  # when lwIP gives up
-_REPORT_INTERVAL_MS = 900
+# A report of the free memory needs a collection, which is slow. So the intervals double, from the first to the last.
+_FIRST_REPORT_MS, _LAST_REPORT_MS = 1000, 16000
+_READ_US = 1100  # of simulated time: what `read` takes without its short cut
 _WEB_PORTS = (80, 443, 8080, 8086)
 _HTTP_STARTS = (b"GET", b"POS", b"PUT", b"PAT", b"HEA", b"DEL")
 _BROKER_PORTS = (1883, 8883, settings["port"])
@@ -141,6 +143,8 @@ def _may_be_web_port(port):
 
 class socket(io.IOBase):
     _login_writes = 0
+    _has_short_cut = False  # in the simulator: it is an open stream that has delivered data, so nothing is undecided
+    _report_interval_ms = _FIRST_REPORT_MS // 2
 
     def __init__(self, af=AF_INET, type=SOCK_STREAM, proto=0):
         check_stack()
@@ -285,9 +289,9 @@ class socket(io.IOBase):
             raise chip_error(errno.ENOTCONN)
         now_ms = host_time.ticks_ms()
         is_at_broker = self._is_real() and not self._is_between_boards
-        if is_at_broker and (self._reported_ms is None or now_ms - self._reported_ms >= _REPORT_INTERVAL_MS):
+        if is_at_broker and (self._reported_ms is None or now_ms - self._reported_ms >= self._report_interval_ms):
             report_free_memory(self._reported_ms is None)
-            self._reported_ms = now_ms
+            self._reported_ms, self._report_interval_ms = now_ms, min(2 * self._report_interval_ms, _LAST_REPORT_MS)
         return self._usable()
 
     def write(self, data, *limits):
@@ -338,8 +342,12 @@ class socket(io.IOBase):
     def _report_read(self, result):
         """Tells the lab that the program has taken data from a stream, since only then has it heard the sender."""
         if result and self._is_stream and self._is_real():
-            brownout_rom.power.write("takes %s\n" % self._peer[0] if self._is_between_boards else "takes\n")
+            self._has_short_cut = bool(stepped)
+            self._tell_of_read()
         return result
+
+    def _tell_of_read(self):
+        brownout_rom.power.write("takes %s\n" % self._peer[0] if self._is_between_boards else "takes\n")
 
     def _read_stream(self, method_name, *arguments):
         """As with any stream of MicroPython, a read that would block gives None."""
@@ -353,6 +361,14 @@ class socket(io.IOBase):
             return None
 
     def read(self, *size):
+        # An MQTT client polls with this call, and reads each message in several small pieces.
+        if self._has_short_cut and size and size[0] and station.is_steady() and self._link == station.link:
+            turns, descriptor = stepped.turns, self._raw._descriptor
+            if data := turns.take_ahead(descriptor, size[0]):
+                self._tell_of_read()
+            if data or (self._timeout_s == 0 and not (turns.readable | turns.failed) >> descriptor & 1):
+                rest(_READ_US)
+                return data
         return self._read_stream("read", *size)
 
     def readinto(self, buffer, *size):
@@ -448,7 +464,7 @@ class socket(io.IOBase):
             ports.release(self.fileno(), self._is_connected and not self._wait_for(_POLL_IN, 0))
         if stepped and self._raw is not None:
             stepped.sockets.forget(self._closer.fileno())
-        self._raw = None
+        self._raw, self._has_short_cut = None, False
         self._closer.close()
 
     def ioctl(self, request, argument):

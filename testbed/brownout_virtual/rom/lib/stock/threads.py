@@ -3,7 +3,7 @@
 import _thread
 from _thread import LockType, allocate_lock, exit, get_ident  # noqa: F401
 
-from . import chip
+from . import chip, settings, stepped
 from .stack import call_with_stack
 
 _RESERVED_STACK_BYTES = 512  # both chips keep at least this much of a thread's stack for themselves
@@ -26,7 +26,10 @@ def start_new_thread(function, arguments, options=None):
 def _run(function, arguments, options, stack_bytes):
     global _thread_count
     _thread_count += 1
-    names[get_ident()] = "%s#%d" % (getattr(function, "__name__", "thread"), _thread_count)
+    name = getattr(function, "__name__", "thread")
+    names[get_ident()] = "%s#%d" % (name, _thread_count)
+    if stepped and name in settings.get("output_threads", ()):
+        stepped.threads.allow_naps()
     try:
         call_with_stack(stack_bytes, lambda: function(*arguments, **options))
     finally:

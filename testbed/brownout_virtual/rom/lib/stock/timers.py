@@ -40,6 +40,8 @@ def watch(stream, callback):
     """Has the main thread call this whenever the stream can be read. For one stream; a callback of None ends it."""
     global _interrupt
     _interrupt = callback and _Interrupt(stream, callback)
+    if stepped:
+        stepped.turns.has_interrupt = bool(callback)
     if callback:
         _start_thread()
 

@@ -11,7 +11,7 @@ import struct
 
 import brownout_rom
 
-from . import chip, host_files, host_time, keep, read_lab_file, rest, settings, surroundings, timers, world
+from . import chip, host_files, host_time, keep, read_lab_file, rest, settings, stepped, surroundings, timers, world
 
 IDLE, JOINING, JOINED, GAVE_UP = range(4)
 JOIN_MS = 800  # with DHCP
@@ -19,6 +19,7 @@ SEARCH_MS = 2500  # for a try that finds no access point
 RSSI = -50
 _NOTICE_MS = int(1000 * chip["notice_s"])
 _FOLLOW_MS = 200
+_LOOKUP_US = 700  # of simulated time, for the two updates of `current_link`
 _MAC = bytes.fromhex(settings["unique_id"])[-6:]
 common = {"channel": 1, "hostname": chip["hostname"], "country": "XX"}  # of both interfaces
 chosen_channel = 0  # the last that the program has named
@@ -146,8 +147,15 @@ class Station(Interface):
             common["channel"] = surroundings.read()["channel"]
         report()
 
+    def is_steady(self):
+        """Whether it is joined, and an update would change nothing. Only the simulator tells that without a file."""
+        return (self.state == JOINED) & (stepped.turns.wifi_gone_ms <= self._since_ms) & (self._timer is None)
+
     def current_link(self):
         """For sockets; 0 if there is none. A program that never calls `connect` is taken to be joined at its boot."""
+        if stepped and self.is_steady():  # Each call of a socket asks, so this spares the simulator much time.
+            rest(_LOOKUP_US)
+            return self.link
         if self.state == IDLE and not (settings.get("calls_connect") or self._was_switched_off):
             join_ms = max(JOIN_MS, world.read(world.JOIN_MS))
             self.is_active, self.state, self._since_ms = True, JOINING, host_time.ticks_ms() - join_ms

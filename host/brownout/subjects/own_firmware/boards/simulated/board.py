@@ -3,10 +3,13 @@
 All that a board does in a turn happens at the time at which the turn began. Messages and answers are integers:
 
     from the board                                answer
-    WAIT, turn's time, busy until, wait until     time, horizon, and bit masks of readable, writable, failed descriptors
+    WAIT, turn's time, busy until, wait until     time, horizon, bit masks of readable, writable, failed descriptors,
+                                                  when the Wi-Fi last went, a descriptor and a length; then its data
     HALT, turn's time                             none; its last request says why
     READ or PEEK or READ_LINE, -, descriptor, size    length, whether there is more; then the data
 
+Each switch between the two processes is dear, so the data of one socket comes with the turn. A message ends with how
+many of those bytes the board has read, and with whether it is deaf: it waits only for the time, so nothing wakes it.
 The horizon is the time of the simulator's next event. A board that has nothing to tell sleeps up to it without asking.
 A horizon of SHOW_STACKS has it end its program, and write where that was.
 Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send DESCRIPTOR HEX` and
@@ -16,31 +19,34 @@ Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import partial
+from itertools import groupby
 from pathlib import Path
 from random import Random
 from typing import Any
 
 from .....history.consoles.tracebacks import Inspection
 from .....labs.components.chip import RESTART_AFTER_S, ChipModel
-from .....labs.components.process import LabError, processor_time_s, spawn
+from .....labs.components.process import LabError, processor_time_s
 from ..program_board import PROGRAM_BOOT, ProgramBoard
 from ..radio.datagrams import DatagramSwitch
+from .compiled_rom import ROM_LINK
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
-from .interpreter import EndlessTurnError, InterpreterFiles, fixed_addresses
+from .interpreter import EndlessTurnError, InterpreterFiles, spawn_interpreter
 from .loop import ORIGIN_US, SimulatedLoop
 from .stacks import parse_inspection
 
-ROM_LINK = ".rom"  # in the folder of the flash files; tracebacks show the simulator's frames under this name
 WAIT, HALT = 0, 1
 SHOW_STACKS = -1
 LINE_US, BUFFERED_LINES = 1000, 2000  # a line of ten characters takes this long at 115200 baud
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
+NO_DESCRIPTOR = -1
+MAX_AHEAD_BYTES = 4096  # the size of the board's buffer
 STEPPED_HEAP_BYTES = 28 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
 
 
@@ -83,6 +89,9 @@ class SimulatedBoard(ProgramBoard):
         self._sockets: dict[int, StreamSocket | DatagramSocket] = {}
         self._printed_until_us = 0
         self._masks = 0, 0, 0  # as the board knows them
+        self._ahead_descriptor = NO_DESCRIPTOR  # the socket whose data has come with this turn
+        self._is_deaf = False
+        self._last_wifi_loss_ms = 0
         self._turn = 0  # grows with each turn and each stop, which voids the calls that were scheduled before
         self._busy_until_us: int | None = None  # set while it waits, and no change has woken it yet
         self._after_pause: Callable[[], None] | None = None
@@ -118,6 +127,17 @@ class SimulatedBoard(ProgramBoard):
         self._lacks_watch = True
         self._wake_now()
 
+    def set_wifi(self, is_there: bool, has_uplink: bool = True) -> None:
+        super().set_wifi(is_there, has_uplink)
+        self._last_wifi_loss_ms = self._wifi_gone_ms or self._last_wifi_loss_ms
+
+    def _write_surroundings(self, text: bytes) -> None:
+        """The program reads the file in one call, between two turns. Replacing it would make ext4 write to the disk."""
+        self._surroundings_file.touch()
+        with self._surroundings_file.open("r+b") as file:
+            file.write(text)
+            file.truncate()
+
     def set_paused(self, is_paused: bool) -> None:
         self.is_paused = is_paused and bool(self._sockets)
         if self._after_pause is not None and not is_paused:
@@ -136,7 +156,7 @@ class SimulatedBoard(ProgramBoard):
         files = self._files
         if files is None or self._process is None:
             return Inspection()
-        files.answer(self._now_us(), SHOW_STACKS, *self._masks)
+        self._grant_turn(files, SHOW_STACKS)
         with suppress(EndlessTurnError):
             files.receive(self._process.pid)
         return parse_inspection(files.take_contents(files.requests_fd).decode(errors="replace"))
@@ -189,15 +209,14 @@ class SimulatedBoard(ProgramBoard):
         argv = [word for word in self._interpreter_argv(flash_fd, control_fd, files.requests_fd, cause) if word != "-i"]
         argv[-2] = ",".join(number.zfill(8) for number in argv[-2].split(","))  # of one length, like the paths
         try:
-            with fixed_addresses():
-                self._process = spawn(
-                    argv,
-                    stdout=files.console_fd,
-                    stderr=files.console_fd,
-                    env=self._environment() | variables | {"PYTHONHASHSEED": "0"},
-                    folder=self.image.parent,
-                    pass_fds=(*child_fds, files.requests_fd),
-                )
+            self._process = spawn_interpreter(
+                argv,
+                stdout=files.console_fd,
+                stderr=files.console_fd,
+                env=self._environment() | variables | {"PYTHONHASHSEED": "0"},
+                folder=self.image.parent,
+                pass_fds=(*child_fds, files.requests_fd),
+            )
         except OSError as error:
             raise LabError(f"{self.name} does not start: {self.model.micropython}: {error.strerror}") from error
         finally:
@@ -236,7 +255,7 @@ class SimulatedBoard(ProgramBoard):
         return readable, writable, failed
 
     def _wake(self) -> None:
-        if self._busy_until_us is not None and self._read_masks() != self._masks:
+        if self._busy_until_us is not None and not self._is_deaf and self._read_masks() != self._masks:
             self._wake_now()
 
     def _wake_now(self) -> None:
@@ -254,17 +273,35 @@ class SimulatedBoard(ProgramBoard):
         horizon_us = ORIGIN_US + self._engine.heap[0][0] // 1000 if self._engine.heap else 0
         if self._lacks_watch:
             horizon_us, self._lacks_watch = SHOW_STACKS, False  # see `begin` in the ROM's unwinding.py
-        self._files.answer(self._now_us(), horizon_us, *self._masks)
+        self._grant_turn(self._files, horizon_us)
         self._serve_turn(self._files)
 
-    def _serve_turn(self, files: InterpreterFiles) -> None:
+    def _grant_turn(self, files: InterpreterFiles, horizon_us: int) -> None:
+        descriptor = self._masks[0].bit_length() - 1  # the highest that is readable
+        socket = self._sockets.get(descriptor)
+        data = socket.peek_all(MAX_AHEAD_BYTES) if isinstance(socket, StreamSocket) else b""
+        self._ahead_descriptor = descriptor if data else NO_DESCRIPTOR
+        times = self._now_us(), horizon_us
+        files.answer(*times, *self._masks, self._last_wifi_loss_ms, self._ahead_descriptor, len(data), data=data)
+
+    def _receive(self, files: InterpreterFiles) -> tuple[int, ...] | None:
+        """The board's next message, without the two numbers that end each. None if its process has ended."""
         assert self._process is not None
+        if (message := files.receive(self._process.pid)) is None:
+            return None
+        taken_bytes, self._is_deaf = message[4], bool(message[5])
+        if taken_bytes:
+            self._sockets[self._ahead_descriptor].read(READ, taken_bytes)
+            self._masks = self._read_masks()
+        return message[:4]
+
+    def _serve_turn(self, files: InterpreterFiles) -> None:
         try:
-            while (message := files.receive(self._process.pid)) is not None and message[0] >= READ:
+            while (message := self._receive(files)) is not None and message[0] >= READ:
                 kind, _turn_us, descriptor, size = message
                 socket = self._sockets[descriptor]
                 data = socket.read(kind, size) if socket.is_readable else b""
-                files.answer(len(data), socket.is_readable, 0, 0, 0, data=data)
+                files.answer(len(data), socket.is_readable, 0, 0, 0, 0, 0, 0, data=data)
                 self._masks = self._read_masks()
         except EndlessTurnError as error:
             self._simulation.refuse_run(f"the program of {self.name} {error}")
@@ -280,7 +317,7 @@ class SimulatedBoard(ProgramBoard):
         if output := files.take_contents(files.console_fd):
             self.cable.carry(output)
         requests = files.take_contents(files.requests_fd)
-        for line in requests.splitlines():
+        for line in self._join_requests(requests.splitlines()):
             request, _, argument = line.decode(errors="replace").partition(" ")
             if request == "overflows":
                 # The board's wait there begins at the end of this turn, which may have lasted some milliseconds.
@@ -295,6 +332,17 @@ class SimulatedBoard(ProgramBoard):
                 self._engine.call_at(1000 * (until_us - ORIGIN_US), self._begin_turn, self._turn)
             if requests:
                 self._wake()
+
+    def _join_requests(self, lines: list[bytes]) -> Iterator[bytes]:
+        """Writes to a stream that follow each other leave as one packet, and reads in a row are told once."""
+        for start, group in groupby(lines, key=lambda line: line.rpartition(b" ")[0] or line):
+            request, _, number = start.partition(b" ")
+            if start == b"takes":
+                yield from dict.fromkeys(group)
+            elif request == b"send" and number and isinstance(self._sockets.get(int(number)), StreamSocket):
+                yield start + b" " + b"".join(line[len(start) + 1 :] for line in group)
+            else:
+                yield from group
 
     def _pace_console(self, output: bytes) -> int:
         """A board that prints faster than its console can carry has to wait. Returns until when, or 0."""

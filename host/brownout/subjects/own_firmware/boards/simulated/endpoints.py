@@ -53,6 +53,10 @@ class StreamSocket(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._on_change()
 
+    def peek_all(self, max_bytes: int) -> bytes:
+        """All that is unread, if it is that little, and if no end of the stream follows it. Otherwise nothing."""
+        return b"" if self._has_ended or len(self._unread) > max_bytes else bytes(self._unread)
+
     def read(self, kind: int, size: int) -> bytes:
         if kind == READ_LINE:
             size = self._unread.find(b"\n", 0, size) + 1 or size

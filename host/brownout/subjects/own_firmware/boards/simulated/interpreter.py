@@ -5,18 +5,23 @@ from __future__ import annotations
 import ctypes
 import os
 import select
+import shutil
 import struct
+import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from functools import cache
 from pathlib import Path
+from typing import Any
 
-from .....labs.components.process import process_state, processor_time_s
+from .....labs.components.process import process_state, processor_time_s, run_program, spawn
 
-MESSAGE, ANSWER = struct.Struct("4q"), struct.Struct("5q")
+MESSAGE, ANSWER = struct.Struct("6q"), struct.Struct("8q")
 LOOK_INTERVAL_MS = 500
 MAX_TURN_S = 3.0  # of processor time; a turn takes less than a millisecond, and a boot some tens
 MAX_BLOCKED_LOOKS = 4
+PROBE_WITHIN_S = 10.0
 QUERY_PERSONALITY, ADDR_NO_RANDOMIZE = 0xFFFFFFFF, 0x40000
 
 _libc = ctypes.CDLL(None)
@@ -35,6 +40,27 @@ def fixed_addresses() -> Iterator[None]:
         yield
     finally:
         _libc.personality(previous)
+
+
+@cache
+def _find_guard_command() -> tuple[str, ...]:
+    """A command that has the kernel kill its program when Brownout dies. It is empty without a recent util-linux."""
+    command = (shutil.which("setpriv") or "setpriv", "--pdeathsig", "KILL")
+    try:
+        return command if run_program([*command, "true"], PROBE_WITHIN_S).returncode == 0 else ()
+    except (OSError, subprocess.SubprocessError):
+        return ()
+
+
+def spawn_interpreter(argv: Sequence[str], *, folder: Path, **options: Any) -> subprocess.Popen[bytes]:
+    """Like `spawn`. That has to copy this process for each child, which costs as much as the board's whole boot."""
+    guard = _find_guard_command()
+    with fixed_addresses():
+        if not guard:
+            return spawn(argv, folder=folder, **options)
+        return subprocess.Popen(
+            [*guard, *argv], stdin=subprocess.DEVNULL, cwd=folder, start_new_session=True, **options
+        )
 
 
 def _open_nameless_file() -> int:

@@ -26,8 +26,9 @@ from ..program_board import DEFAULT_HEAP_BYTES
 from ..project_boards import ProjectBoards
 from ..radio.links import DirectLinks
 from ..radio.streams import BoardEnd
-from .board import ROM_LINK, SimulatedBoard, Simulation
+from .board import SimulatedBoard, Simulation
 from .broker import BrokerModel, Message
+from .compiled_rom import ROM_LINK, find_compiled_rom
 from .loop import EPOCH_S, MemoryPort, SimulatedLoop
 
 
@@ -60,7 +61,7 @@ class SimulatedLab:
     ) -> None:
         """project: the fields of ProjectBoards. on_message(topic, payload): hears what the broker passes on."""
         folder = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="brownout-sim-")))
-        (folder / ROM_LINK).symlink_to(ROM)
+        (folder / ROM_LINK).symlink_to(find_compiled_rom())
         loop = SimulatedLoop(self._engine)
         loop.open()
         self._stack.callback(loop.close)
