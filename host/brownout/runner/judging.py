@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import shlex
 import shutil
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -23,12 +24,14 @@ from ..history.manifest_rules import RunPhase
 from ..history.search_record import SEARCH_FILE, SearchRecord
 from ..history.verdict import VerdictDocument
 from ..output import report
+from ..util.deadline import TimeIsUp, interrupt_at
 from ..util.tasks import report_task
 from ..util.time_limits import is_from_time_limit
 from ..verdicts.search_check import add_search_check
 from .planning import PlannedRun
 
 HEALED_NOTE = "the rig is healed: no fault is left"
+LAST_JUDGING_S = 3.0  # after SIGTERM
 JUDGING_SO_FAR = "judging the run so far"
 
 
@@ -107,7 +110,10 @@ def judge_if_broken_off(session: BaseSession, folder: Path, judging: LiveJudging
             raise
         healing_note = _describe_healing(session, error)
         if isinstance(error, TerminationInterrupt):
-            _write_verdict(folder, judging)  # skip the slow report; `brownout report` can write it later
+            # The report is slow, and so may be a user's check. `brownout check` and `report` can make up for both.
+            is_limited = session.plan.checker and session.rig.rung != "bench"
+            with suppress(TimeIsUp), interrupt_at(time.monotonic() + LAST_JUDGING_S if is_limited else None):
+                _write_verdict(folder, judging)
         else:
             with report_task(session.progress, JUDGING_SO_FAR):
                 document = check_and_write_report(folder, judging)

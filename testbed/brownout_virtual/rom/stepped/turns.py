@@ -85,10 +85,8 @@ def _count_branches(duration_us):
         return
     now_us += duration_us
     used_bytes = stack_use()
-    is_striding, at_other_branches = (
-        now_us < _strides_until_us and used_bytes < _shallow_stack_bytes,
-        _at_other_branches,
-    )
+    is_striding = now_us < _strides_until_us and used_bytes < _shallow_stack_bytes
+    at_other_branches = _at_other_branches
     # A callback that overflows the stack leaves the interpreter's scheduler locked for good. So no turn ends near the
     # limit, and the last branches of a runaway recursion are left to the function in C. If each call has several
     # branches, that is not enough, and counting stops until `release` takes it up again.
