@@ -95,8 +95,8 @@ def compare(
     both have: a write between faults, and for each kind of fault the downtime, a write during it, and the catch-up.
 
     Without --by, the groups depend on what you name. Runs are normally grouped by the version of their firmware. A
-    version is known by the name of the firmware's folder or, if all runs have the same name, by its files. Your own
-    firmware, in a campaign's `[under_test]` table, is known only by the name of its `program`. If you name
+    version is known by the name of the firmware's folder or, if all runs have the same name, by its files. The
+    same goes for the `program` of an application, of which the files that differ are named. If you name
     several folders of runs, each folder is a group; but if the folders together hold exactly two versions of the
     firmware, each version is a group. If you name two runs of one version, each is a group. If you name several
     studies, each study is a group. If you name one study that varies a single setting, each value of that setting is a

@@ -1,7 +1,8 @@
-"""brownout flash: writes the firmware to the boards of a rig."""
+"""brownout flash: writes Brownout's firmware, or a user's project, to the boards of a rig."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import asdict
 from pathlib import Path
@@ -37,11 +38,11 @@ if TYPE_CHECKING:
 @plain_option
 @json_option
 @force_option
-@protocols_option("Flash the protocols and settings of this campaign, instead of the built-in ones.")
+@protocols_option("Flash this campaign's MicroPython project, or else its protocols and settings.")
 @firmware_option("Flash this firmware instead of the built-in one")
 @click.option(
     "--give-back", "backwards", is_flag=True,
-    help="Remove the firmware from the boards, and restore the files that it replaced.",
+    help="Remove the firmware or project from the boards, and restore the files that it replaced.",
 )  # fmt: skip
 @click.option(
     "--new-cluster",
@@ -82,7 +83,11 @@ def flash(
     set-aside`), or that have no `model` in the rig file, are left out. Unchanged files are skipped, and written files
     are verified. Your own main.py, boot.py and config.json stay on the board, under names such as main.py.before.
     A board that was erased or replaced votes only after the others have readmitted it.
+
+    With --campaign and an application, each board that the campaign uses gets its `program`, its `files`, and the
+    libraries that they import. All of the board's earlier files wait in its folder brownout_before.
     """
+    from ..config.campaign.file import load_campaign
     from ..labs.manual_flash import ManualFlash
 
     import_firmware(firmware)
@@ -92,6 +97,13 @@ def flash(
         raise click.UsageError("--give-back cannot be used with --campaign")
     if is_new_cluster and backwards:
         raise click.UsageError("--give-back cannot be used with --new-cluster")
+    if campaign_name is not None and (application := load_campaign(campaign_name)).under_test is not None:
+        for option, value in (("--as-image", folder), ("--firmware", firmware), ("--new-cluster", is_new_cluster)):
+            if value:
+                raise click.UsageError(f"{option} is for Brownout's firmware, and {campaign_name} has an application")
+        results = _install_project(application, rig_name, force, boards, where)
+        _print_results(results, as_json, _format_project_result)
+        return
     campaign = None if campaign_name is None else load_campaign_of_protocols(campaign_name)
     if folder is not None:
         _write_board_images(boards, where, rig_name, folder, blocks, campaign, is_new_cluster)
@@ -102,16 +114,43 @@ def flash(
             results = open_rig.uninstall_firmware(progress, names)
         else:
             results = ManualFlash(open_rig, names, (), campaign, is_new_cluster, progress).write_boards()
+    _print_results(results, as_json, _format_given_back if backwards else _format_flash_result)
+
+
+def _install_project(
+    campaign: Campaign, rig_name: str, force: bool, boards: tuple[str, ...], where: str | None
+) -> list[FlashResult]:
+    from ..subjects.own_firmware.lab.installing import CampaignProjects, plan_for_flashing
+
+    with open_rig_for_command(rig_name, force, changes_boards=True) as open_rig, LiveProgress() as progress:
+        plan = plan_for_flashing(campaign, open_rig.rig if where is None else open_rig.rig.where(where))
+        used_names = [board.name for board in plan.boards]
+        names = select_boards(open_rig.rig, boards, None, used_names)
+        if unused := [name for name in names if name not in used_names]:
+            raise click.UsageError(f"{campaign.source} uses only {', '.join(used_names)}, and not {unused[0]}")
+        return CampaignProjects(open_rig, plan, progress).install(names)
+
+
+def _print_results(results: list[FlashResult], as_json: bool, describe: Callable[[FlashResult], str]) -> None:
     name_width = max((len(result.board) for result in results), default=0)
-    lines = (f"{result.board:{name_width}}  {_format_flash_result(result, backwards)}" for result in results)
+    lines = (f"{result.board:{name_width}}  {describe(result)}" for result in results)
     print_result(as_json, [asdict(result) for result in results], lines)
 
 
-def _format_flash_result(result: FlashResult, is_uninstall: bool) -> str:
+def _format_given_back(result: FlashResult) -> str:
+    return f"{', '.join(result.given_back) or 'no file'} restored, {len(result.removed)} of brownout's removed"
+
+
+def _format_project_result(result: FlashResult) -> str:
+    from ..hardware.flashing.project_record import BEFORE_FOLDER, name_files
+
+    kept_text = f"; kept in {BEFORE_FOLDER}/: {name_files(list(result.kept))}" if result.kept else ""
+    return _format_flash_result(result) + kept_text
+
+
+def _format_flash_result(result: FlashResult) -> str:
     from ..hardware.flashing.releases import remove_build_date
 
-    if is_uninstall:
-        return f"{', '.join(result.given_back) or 'no file'} restored, {len(result.removed)} of brownout's removed"
     written_text = f"{format_count(len(result.written), 'file')} written" if result.written else "nothing to write"
     extra_text = f", {len(result.removed)} removed" if result.removed else ""
     extra_text += ", new journal" if result.genesis else ""

@@ -173,6 +173,8 @@ class Manifest:
     # The boards, once they are up.
     boards: Sequence[Entries] = ()  # each one's versions and firmware files
     firmware_flashed: Entries = field(default_factory=dict)
+    program_files: Entries = field(default_factory=dict)  # this and the next: see program_files.py
+    program_on_boards: Entries = field(default_factory=dict)
     memory_limits: Entries = field(default_factory=dict)  # by board: the limits that fit its firmware to its memory
     short_of_memory: Sequence[str] = ()  # the boards that were flashed only because of --force
     boots_within_s: Mapping[str, float] = field(default_factory=dict)  # by board: the time allowed for a boot

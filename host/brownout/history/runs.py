@@ -20,6 +20,7 @@ from .failed_test import read_failed_test
 from .folder import MANIFEST, PLAN, REPORT, VERDICT
 from .in_progress import is_run_in_progress
 from .integrity import read_json_object
+from .program_files import digest_program_files, read_program_files
 
 DEFAULT_RUNS_FOLDER = Path("runs")
 LATEST = "latest"
@@ -78,8 +79,9 @@ def firmware_name(manifest: Mapping[str, Any]) -> str:
 
 def firmware_digests(manifest: Mapping[str, Any]) -> str:
     """Returns the boards' distinct firmware digests, shortened. They distinguish firmware of the same name."""
-    boards = manifest.get("boards") or ()
-    return " ".join(sorted({str(board.get("firmware"))[:8] for board in boards if board.get("firmware")}))
+    digests = [board.get("firmware") for board in manifest.get("boards") or ()]
+    digests += map(digest_program_files, read_program_files(manifest).values())
+    return " ".join(sorted({str(digest)[:8] for digest in digests if digest}))
 
 
 def summarize_run(folder: Path, manifest: Mapping[str, Any], verdict: Mapping[str, Any]) -> dict[str, Any]:

@@ -51,6 +51,7 @@ class RunSetup:
     progress: Progress
     noise: NetworkNoise | None
     awaits_resume: bool = False  # if the run breaks off, what it has put on the boards has to stay
+    campaign_source: str = ""  # its file, for the commands that errors suggest
 
 
 class LabKind:

@@ -30,10 +30,11 @@ from ..contracts import Progress, Support, quiet
 from ..errors import HealError, RigError, UsageError
 from ..hardware.flashing.board_heap import KEEPS_BLUETOOTH_KEY
 from ..hardware.flashing.build import Firmware, build_firmware
-from ..hardware.flashing.flash import flash_boards, raise_if_flash_failed, restore_boards
+from ..hardware.flashing.flash import flash_boards, install_projects, raise_if_flash_failed, restore_boards
 from ..hardware.flashing.heap_needs import required_heap_kib
 from ..hardware.flashing.install_advice import format_install_advice
 from ..hardware.flashing.memory_limits import describe_capacity, find_shared_limits
+from ..hardware.flashing.project_record import AFTER_FOLDER, BoardProject, name_files
 from ..hardware.flashing.session import FlashResult, FlashTarget
 from ..on_gateway.serial_agent import GatewayPort
 from ..protocols.registry import DEFAULT_PROTOCOLS, protocol_config_entries, signing_keys_entry
@@ -160,6 +161,7 @@ class OpenRig:
             self._note_departed([result.board for result in results if result.genesis], for_run=True)
         if latecomers := [result.board for result in results if result.awaits_readmission]:
             options.get("progress", quiet)(describe_readmission(latecomers), 1, 1)
+        _report_set_aside_files(results, options.get("progress", quiet))
         for result in results:
             for path, name in result.kept.items():
                 options.get("progress", quiet)(f"{result.board}: its own {path} is kept there as {name}", 1, 1)
@@ -174,12 +176,31 @@ class OpenRig:
         raise_if_flash_failed(results)
         return results
 
+    def install_projects(
+        self, targets: Sequence[FlashTarget], projects: Mapping[str, BoardProject], **options: Any
+    ) -> list[FlashResult]:
+        """Calls `install_projects` within a bench's erase budget. RigError names every board that has failed."""
+        names, ledger, progress = [target.board for target in targets], self.lab.ledger, options["progress"]
+        self.lab.require_free_ports(names)
+        if ledger is not None:
+            budgets.require_erase_budget(ledger, targets)
+        self._set_up_computers(names, progress)
+        results = install_projects(targets, projects, **{"rescue": self.reset_board, **options})
+        if ledger is not None:
+            budgets.record_flash_erases(ledger, targets, results)
+        if not options.get("is_for_run"):
+            self._note_departed([result.board for result in results if not result.error], for_run=False)
+            _report_set_aside_files(results, progress)
+        raise_if_flash_failed(results)
+        return results
+
     def uninstall_firmware(self, progress: Progress = quiet, boards: Sequence[str] | None = None) -> list[FlashResult]:
-        """Removes the firmware from boards, and restores the user's files that `flash` had replaced."""
+        """Removes the firmware or a project from boards, and restores the user's files that `flash` had replaced."""
         targets = self.flash_targets_outside_run(boards)
         self.lab.require_free_ports([target.board for target in targets])
         results = restore_boards(targets, rescue=self.reset_board, progress=progress)
         self._note_departed([result.board for result in results if not result.error], for_run=False)
+        _report_set_aside_files(results, progress)
         raise_if_flash_failed(results)
         return results
 
@@ -239,19 +260,29 @@ class OpenRig:
         }
         uses_bluetooth = any(built.uses_bluetooth for built in firmware_by_model.values())
         return [
-            FlashTarget(
-                board=board.name,
-                port=self.endpoints[board.name].serial_port,
-                model=self._model_at_its_port(models[board.model], board.name),
-                firmware=self._firmware_with_extra_files(firmware_by_model[board.model], board.name),
-                config=config_for_board(board) | ({KEEPS_BLUETOOTH_KEY: 1} if uses_bluetooth else {}),
-                no_prompt_advice=format_install_advice(models[board.model], board.name, self._local_port(board.name)),
-                is_remote=not self._local_port(board.name),
-                is_forced=self.rig.is_forced,
-                is_recorder_optional=not self.rig.boards or self.rig.board(board.name).flight is None,
+            self.build_flash_target(
+                board,
+                self._firmware_with_extra_files(firmware_by_model[board.model], board.name),
+                config_for_board(board) | ({KEEPS_BLUETOOTH_KEY: 1} if uses_bluetooth else {}),
             )
             for board in boards
         ]
+
+    def build_flash_target(self, board: PlannedBoard, firmware: Firmware, config: Mapping[str, Any]) -> FlashTarget:
+        model = load_board_model(board.model)
+        if not board.model:
+            model = replace(model, baud_rate=self.rig.board(board.name).console_baud_rate)
+        return FlashTarget(
+            board=board.name,
+            port=self.endpoints[board.name].serial_port,
+            model=self._model_at_its_port(model, board.name),
+            firmware=firmware,
+            config=config,
+            no_prompt_advice=format_install_advice(model, board.name, self._local_port(board.name)),
+            is_remote=not self._local_port(board.name),
+            is_forced=self.rig.is_forced,
+            is_recorder_optional=not self.rig.boards or self.rig.board(board.name).flight is None,
+        )
 
     def _model_at_its_port(self, model: BoardModel, board: str) -> BoardModel:
         """Returns the model with a UART's small window, unless the port is known to be the chip's own USB.
@@ -347,6 +378,15 @@ class OpenRig:
         for board in self.names:
             groups.setdefault(self.lab.gateways_for_board(board), []).append(board)
         return list(groups.values())
+
+
+def _report_set_aside_files(results: Sequence[FlashResult], progress: Progress) -> None:
+    boards_by_files: dict[str, list[str]] = {}
+    for result in results:
+        if result.set_aside:
+            boards_by_files.setdefault(name_files(sorted(result.set_aside)), []).append(result.board)
+    for files, boards in boards_by_files.items():
+        progress(f"{', '.join(boards)}: not written by Brownout, and so kept in {AFTER_FOLDER}/: {files}", 1, 1)
 
 
 def heal_rig(open_rig: OpenRig, timeout_s: float | None = None, retry_command: str = "") -> list[str]:

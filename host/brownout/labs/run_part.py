@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ..config.campaign.file import Campaign
@@ -40,6 +40,10 @@ class RunPart(SubjectPart):
     def copy_program(self, rig: Rig) -> StoreProgram | None:
         """If the plan has only a path for what the boards will run, reads that, and returns how to store it."""
         return None
+
+    def digest_program(self, rig: Rig, boards: Sequence[str]) -> dict[str, dict[str, str]]:
+        """Board -> path -> digest, for the files of such a program as they are now."""
+        return {}
 
     def recall_program(
         self, plan_json: dict[str, object], folder: Path, notify: Callable[[str], None]

@@ -29,6 +29,7 @@ from ..execution.recording import rerun_command, stored_code
 from ..execution.run_record import FolderRecord
 from ..history.documents import read_manifest
 from ..history.folder import RunFolder
+from ..history.program_files import PROGRAM_FILES_KEY
 from ..history.stand_ins import StandIns
 from ..util.address_space import conserve_address_space
 from ..util.operating_system import IS_WINDOWS
@@ -272,6 +273,8 @@ def _describe_request(planned: PlannedRun, folder: Path) -> dict[str, Any]:
             trust_switches=request.trust_switches,
             resume=request.resume and planned.rig.use is not None,
         )
+    if program_files := planned.digest_program():
+        manifest[PROGRAM_FILES_KEY] = program_files
     if planned.rig.use is not None:
         manifest[IDENTITY_KEY] = describe_identity(planned)
     return manifest

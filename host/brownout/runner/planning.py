@@ -74,9 +74,13 @@ class PlannedRun:
 
     def make_setup(self, folder: Path) -> RunSetup:
         request = self.request
-        return RunSetup(
+        setup = RunSetup(
             self.plan, folder.absolute(), request.firmware, request.progress, request.weather, request.resume
         )
+        return replace(setup, campaign_source=request.campaign.source)
+
+    def digest_program(self) -> dict[str, dict[str, str]]:
+        return self.subject.digest_program(self.rig, [board.name for board in self.plan.boards])
 
 
 def plan_run(request: RunRequest) -> PlannedRun:

@@ -24,6 +24,7 @@ from ..history.documents import read_manifest, read_plan
 from ..history.folder import MANIFEST, PLAN
 from ..history.in_progress import is_run_closed, is_run_in_progress
 from ..history.integrity import OPERATIONS
+from ..history.program_files import PROGRAM_FILES_KEY, list_differing_files
 from ..history.stand_ins import StandIns
 from ..subject_table import FOLDER_BY_TABLE
 from ..util.plurals import format_count, inflect
@@ -102,7 +103,7 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
     changed_parts = list_plan_changes(planned, folder)
     if changed_parts and (clauses := list_changed_choices(request, folder)):
         raise OtherCommandError(f"{', and '.join(clauses)} (the plans differ in {', '.join(changed_parts)})")
-    _require_unedited_code(request, folder)
+    _require_unedited_code(planned, folder)
     if changed_parts:
         note = f"the run goes on by its stored plan, from which today's differs in {', '.join(changed_parts)}"
         request.progress(note, 1, 1)
@@ -115,9 +116,12 @@ def plan_again(request: RunRequest, folder: Path) -> PlannedRun:
     return replace(planned, plan=stored_plan)
 
 
-def _require_unedited_code(request: RunRequest, folder: Path) -> None:
+def _require_unedited_code(planned: PlannedRun, folder: Path) -> None:
     """A resume flashes nothing, so its verdict would be about code that the user no longer has."""
-    if paths := list_edited_code(request, folder):
+    paths = list_edited_code(planned.request, folder)
+    if not paths and (first_files := read_manifest(folder).get(PROGRAM_FILES_KEY)):
+        paths = list_differing_files(first_files, planned.digest_program())
+    if paths:
         files = paths[0] + (f" and {format_count(len(paths) - 1, 'more file')}" if len(paths) > 1 else "")
         raise EditedCodeError(f"{files} {inflect(len(paths), 'has', 'have')} changed since it began")
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from brownout.labs.components.chip import Chip, ChipModel
+from brownout.labs.components.chip import ChipModel
+
+from ..lasting_chip import LastingChip
 
 
-class WiredChip(Chip):
+class WiredChip(LastingChip):
     """boot_s: from power until its program starts. load_s: what Brownout's firmware then takes to load.
 
     on_power(has_power): called at each change, whatever its cause. on_loaded: called when `load_s` has passed.
@@ -46,8 +48,7 @@ class WiredChip(Chip):
             self._on_power(False)
         super().power_off()
 
-    def _boot_code_with_clock(self) -> str:
-        code = super()._boot_code_with_clock()
+    def _add_own_boot_steps(self, code: str) -> str:
         if not self.load_s:
             return code
         slow_run = f"slow_loading.run(rom, globals(), {round(self.load_s * 1000)})"

@@ -168,6 +168,7 @@ class UnderTest:
     has_rules: bool = False
     requests: Mapping[str, RequestForm] = field(default_factory=dict)
     values: Mapping[str, Any] = field(default_factory=dict)
+    fresh_files: bool = False
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -188,6 +189,11 @@ class UnderTest:
     def is_trial(self) -> bool:
         """Whether the run is one of the parts of a run with `by_kind`."""
         return bool(self.only) and not self.by_kind
+
+    @property
+    def starts_without_data(self) -> bool:
+        """Whether a run first takes from real boards what the application has written. A model begins empty."""
+        return self.fresh_files or bool(self.requests)
 
     @property
     def chosen_kinds(self) -> tuple[str, ...]:
@@ -406,12 +412,14 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
     "restarts": Key(PATTERN, "matches a console line with which the firmware announces that it restarts on purpose",
                     DEFAULT_RESTARTS_PATTERN),
     "program": Key(ValueType("path, or table", _read_program),
-        "the firmware to run without hardware: a MicroPython folder or file for virtual boards, or a UF2 image or"
-        " MicroPython folder for emulated chips. Virtual boards may have one for each role, as in"
+        "the firmware: a MicroPython folder or file, or for emulated chips also a UF2 image. Other boards may have"
+        " one for each role, as in"
         ' `{ b1 = "hub", others = "node" }`', None),
-    "files": Key(TABLE, "extra files for each virtual MicroPython board, as pairs of file name and contents. In the"
-                 " contents, `{board}` becomes the board's name, and `{host}` and `{port}` the broker's address."
+    "files": Key(TABLE, "extra files for each MicroPython board, as pairs of file name and contents, with [its"
+                 " connection](outage-tests.md#connect-boards-to-the-broker) filled in."
                  " Contents that differ are a table by board, like `program`", None),
+    "fresh_files": Key(BOOLEAN, "whether a run first removes what an installed `program` has written on real boards,"
+                       " as it always does with `requests`", False),
     "values": Key(TABLE.read_by(_read_file_values), "further names for `files`, such as `{period_s}`, which `--set`"
                   " can vary", None),
     "secrets": Key(TEXTS, "further [secrets](../concepts/security.md#keys-and-passwords): each is the name of a setting"

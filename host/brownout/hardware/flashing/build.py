@@ -53,6 +53,10 @@ class FirmwareFile:
     data: bytes
     sha256: str
 
+    @classmethod
+    def of(cls, path: str, data: bytes) -> FirmwareFile:
+        return cls(path, data, hashlib.sha256(data).hexdigest())
+
 
 @dataclass(frozen=True)
 class Firmware:

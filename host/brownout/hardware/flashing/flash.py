@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from threading import Event
+from typing import Any
 
 from mpremote.transport import TransportError
 
@@ -26,6 +27,9 @@ from .fitness import FITNESS_CODE, read_fitness
 from .genesis import GenesisRecord
 from .install_advice import format_erase_advice, format_remedy
 from .memory_limits import find_shared_limits
+from .project_install import Comparison
+from .project_record import BoardProject
+from .project_session import ProjectSession
 from .prompt import (
     LAST_WORDS_S,
     BoardBusyError,
@@ -39,7 +43,7 @@ from .prompt import (
     interrupt_during_boot,
 )
 from .releases import PRINT_RELEASE_CODE, describe_old_release
-from .session import DamagedTransferError, FlashResult, FlashSession, FlashTarget, HeapHeldError
+from .session import DamagedTransferError, FlashResult, FlashSession, FlashTarget, HeapHeldError, HoldsProjectError
 
 MAX_PARALLEL_BOARDS = 32  # boards flashed in parallel; with a real cable, a worker spends most of its time waiting
 MAX_ATTEMPTS = 3
@@ -52,7 +56,7 @@ LINE_ADVICE = (
     "The serial line seems to lose or change bytes: try another cable or USB socket, and stop ModemManager or any"
     " other program that opens the port"
 )
-SessionAction = Callable[[FlashSession], None]
+SessionAction = Callable[[Any], None]  # takes the kind of session that its target needs
 RescueCallback = Callable[[str], None]
 
 
@@ -127,6 +131,36 @@ def restore_boards(
     return _run_sessions_in_parallel(
         targets, FlashSession.restore_board, "restoring the boards' files", rescue, progress, MAX_PARALLEL_BOARDS
     )
+
+
+def install_projects(
+    targets: Sequence[FlashTarget],
+    projects: Mapping[str, BoardProject],
+    *,
+    is_for_run: bool = False,
+    drops_data: bool = False,
+    rescue: RescueCallback | None = None,
+    progress: Progress = quiet,
+) -> list[FlashResult]:
+    """Installs a user's project on each board; see ProjectSession.install_project. projects: by board."""
+    action = partial(ProjectSession.install_project, projects=projects, is_for_run=is_for_run, drops_data=drops_data)
+    return _run_sessions_in_parallel(targets, action, "flashing", rescue, progress, MAX_PARALLEL_BOARDS)
+
+
+def compare_projects(
+    targets: Sequence[FlashTarget],
+    projects: Mapping[str, BoardProject],
+    *,
+    rescue: RescueCallback | None = None,
+    progress: Progress = quiet,
+) -> dict[str, Comparison]:
+    """Writes nothing. Leaves out the boards that give no MicroPython prompt, and raises RigError for other failures."""
+    comparisons: dict[str, Comparison] = {}
+    action = partial(ProjectSession.compare_project, projects=projects, comparisons=comparisons)
+    label = "comparing the boards with the project"
+    results = _run_sessions_in_parallel(targets, action, label, rescue, progress, MAX_PARALLEL_BOARDS)
+    raise_if_flash_failed([result for result in results if not result.has_no_prompt])
+    return comparisons
 
 
 def _run_sessions_in_parallel(
@@ -232,6 +266,7 @@ def _run_session_with_retries(
     start_s = time.monotonic()
     failures: list[_Failure] = []
     kept: dict[str, str] = {}
+    set_aside: dict[str, str] = {}
     recovery_problem, tracker = "", PortTracker(target.port)
     for retries_remaining in reversed(range(MAX_ATTEMPTS)):
         result, failure = _attempt_session(target, action, stop_event, step_reporter)
@@ -244,11 +279,14 @@ def _run_session_with_retries(
             )
         # The next attempt finds the owner's files under their new names, and could not report that.
         result.kept = kept = kept | result.kept
+        result.set_aside = set_aside = set_aside | result.set_aside
         if failure is None:
             break
         failures.append(failure)
         error = failure.error
         if sum(earlier.output.has_lasting_trouble for earlier in failures) > 1:  # a restart has not helped
+            break
+        if not target.model.name and _lacks_prompt(error):  # it may run anything, so it is not restarted for this
             break
         if failure.is_final or not isinstance(error, UnresponsiveError) or not retries_remaining or stop_event.is_set():
             break
@@ -266,10 +304,15 @@ def _run_session_with_retries(
             break
     if failure is not None:
         result.error = _format_failures(target, failures, recovery_problem)
+        result.has_no_prompt = all(_lacks_prompt(one.error) for one in failures)
     elif warning := describe_old_release(result.version, target.no_prompt_advice):
         progress(f"warning: {target.board}: {warning}", 1, 1)
     result.duration_s = time.monotonic() - start_s
     return result
+
+
+def _lacks_prompt(error: RigError) -> bool:
+    return isinstance(error, NoPromptError | InterruptIgnoredError) and not isinstance(error, BoardBusyError)
 
 
 def _recover_for_retry(
@@ -305,6 +348,11 @@ def _attempt_session(
     """Makes one attempt on a board."""
     result = FlashResult(target.board)
     secrets = list_passwords(target.config.get("wifi"), target.config.get("mqtt"))
+
+    def open_session(prompt: BoardPrompt, kind: type[FlashSession]) -> FlashSession:
+        step_reporter.sessions[target.board] = kind(prompt, target, result, stop_event)
+        return step_reporter.sessions[target.board]
+
     try:
         prompt = BoardPrompt(target.board, target.port, target.model.baud_rate, enter=False, secrets=secrets)
     except RigError as error:
@@ -313,8 +361,7 @@ def _attempt_session(
     try:
         with prompt:
             try:
-                step_reporter.sessions[target.board] = FlashSession(prompt, target, result, stop_event)
-                action(step_reporter.sessions[target.board])
+                _act_on_board(action, partial(open_session, prompt), is_for_project=target.is_for_project)
             except RigError as error:
                 return result, _diagnose_failure(target, prompt, error)
             except ValueError:  # a line of the board's has been mixed with other output
@@ -336,6 +383,16 @@ def _attempt_session(
     finally:
         step_reporter.sessions.pop(target.board, None)
     return result, None
+
+
+def _act_on_board(
+    action: SessionAction, open_session: Callable[[type[FlashSession]], Any], *, is_for_project: bool
+) -> None:
+    try:
+        action(open_session(ProjectSession if is_for_project else FlashSession))
+    except HoldsProjectError:
+        open_session(ProjectSession).give_project_back()
+        action(open_session(FlashSession))
 
 
 def _diagnose_failure(target: FlashTarget, prompt: BoardPrompt, error: RigError) -> _Failure:

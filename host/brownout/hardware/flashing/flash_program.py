@@ -15,6 +15,7 @@ Board to host, at the start:
     c CHECK                       the check of the lines that follow, up to the last
     f PATH SIZE SHA256            a file. `f FOLDER/ 0 -`: an empty folder, which would hide frozen modules.
                                   `f NAME 0 -`: a file of the board's owner that an earlier flash has renamed
+    j NAME                        a user's project is installed, or has been in part (project_record.py)
     h BYTES BITS [FREE BLOCK]...  total heap, word size; free bytes and largest block of each ESP32 memory region
     l [FREE BLOCK]...             the same for the regions that Bluetooth has given up, which `h` then leaves out
     i MAJOR MINOR                 the release whose memory a virtual ESP32 imitates
@@ -126,7 +127,9 @@ def _hash(path):
 def _walk(folder, lines):
     for entry in os.ilistdir(folder or "."):
         path = folder + entry[0]
-        if entry[1] == 0x4000:
+        if path in ("brownout_before", "brownout_project.json"):
+            lines.append("j " + path)
+        elif entry[1] == 0x4000:
             if folder or path in ("brownout_node", "brownout_node_own"):
                 count = len(lines)
                 if len(_walk(path + "/", lines)) == count:

@@ -72,7 +72,7 @@ FROZEN_PATH = ".frozen/brownout_node"  # the path under which a board reports it
 DRAFT_PATH = "brownout_node.new"  # a file is written under this name and renamed once it is complete
 MAX_SKIPPED_LINES = 100  # the most lines of unrelated output that may precede the program's report
 MAX_REPORT_LINES = 2000  # the report has two for each file; this ends a board that prints without end
-REPORT_LINE = re.compile(r"[cfhilozvr] ")
+REPORT_LINE = re.compile(r"[cfhijlozvr] ")
 BASE64_LINE = re.compile(r"[A-Za-z0-9+/=]*")
 BLOCK_ANSWER, LINE_ANSWER = ".", "line"  # kinds of answers
 WHOLE_PROGRAM = guard_code(LIST_FILES_CODE) + guard_code(WRITE_FILES_CODE + COMMAND_LOOP_CODE)
@@ -86,6 +86,7 @@ class FlashTarget:
     is_remote: it is plugged into another machine, and `port` only leads there.
     is_forced: flash it even if it lacks memory.
     is_recorder_optional: if it is a plain ESP32, it records its inputs only if it has room for that.
+    is_for_project: `firmware` has the files of a user's project, and `config` only the passwords among them.
     """
 
     board: str
@@ -98,6 +99,7 @@ class FlashTarget:
     is_remote: bool = False
     is_forced: bool = False
     is_recorder_optional: bool = False
+    is_for_project: bool = False
 
 
 def _pair_up(numbers: Sequence[int]) -> tuple[tuple[int, int], ...]:
@@ -115,6 +117,10 @@ class HeapHeldError(UnresponsiveError):
     """The radio of an ESP32's last program may hold memory, so it cannot be measured. It has been told to restart."""
 
 
+class HoldsProjectError(Exception):
+    """A user's project has to be given back first (project_session.py). The board waits at its prompt."""
+
+
 @dataclass
 class FlashResult:
     """What was done to one board, or why flashing failed."""
@@ -124,6 +130,8 @@ class FlashResult:
     removed: list[str] = field(default_factory=list)
     kept: dict[str, str] = field(default_factory=dict)  # the owner's files that were moved aside: old name -> new name
     given_back: list[str] = field(default_factory=list)
+    set_aside: dict[str, str] = field(default_factory=dict)  # the same as `kept`, for files that came after a project
+    left_changed: list[str] = field(default_factory=list)  # a project's files that the application has changed
     unchanged: int = 0
     sent_bytes: int = 0
     genesis: bool = False
@@ -134,6 +142,7 @@ class FlashResult:
     hashes: dict[str, str] = field(default_factory=dict)  # path -> hash, as in the board's `file` events
     duration_s: float = 0.0
     error: str | None = None
+    has_no_prompt: bool = False  # that is the error: it may run other firmware than MicroPython
     line_numbers: bool = True  # False if they were left out of the modules, because the board is short of memory
     may_run_out_of_memory: bool = False  # it has less than its worst case needs, and was flashed by --force
     limits: dict[str, int] = field(default_factory=dict)  # the keys of config.json that fit the firmware to its memory
@@ -157,6 +166,7 @@ class FlashSession:
         self._rom_bytes = 0  # the size of the board's ROMFS, or 0 if it cannot be used
         self._rom_files: dict[str, tuple[int, str]] = {}  # path -> (size, hash), like _board_files
         self._backup_names: set[str] = set()  # the backup names of the owner's files
+        self._has_project = False
         self._content_cache: dict[str, bytes] = {}
         self._write_errno = 0  # the errno of the first write that failed
         self._has_write_code = False  # whether the board has received WRITE_FILES_CODE
@@ -184,6 +194,7 @@ class FlashSession:
             self._restart_for_measuring()
         self._start_flash_program("" if self.target.config.get(KEEPS_BLUETOOTH_KEY) else RELEASE_BLUETOOTH_CODE)
         self._read_board_report()
+        self._require_no_project()
         rom_modules = self._rom_modules()
         self.heap = replace(self.heap, uses_romfs=bool(rom_modules))
         if estimate_heap_kib is not None:
@@ -230,6 +241,16 @@ class FlashSession:
         """Removes Brownout's files, and restores the owner's files to their original names."""
         self._start_flash_program()
         self._read_board_report()
+        self._require_no_project()
+        self._remove_firmware()
+        self._end_flash_program(reset=True)
+
+    def _require_no_project(self) -> None:
+        if self._has_project:
+            self._end_flash_program(reset=False)
+            raise HoldsProjectError
+
+    def _remove_firmware(self) -> None:
         for path in STARTUP_FILES:
             backup_name = latest_backup_name(path, self._backup_names, self._read_file)
             if backup_name is not None and (path not in self._board_files or self._is_brownout_file(path)):
@@ -242,7 +263,6 @@ class FlashSession:
         self.result.removed += self._rom_files
         self._write_romfs(())
         self._remove_journal()
-        self._end_flash_program(reset=True)
 
     # The program on the board.
 
@@ -331,6 +351,8 @@ class FlashSession:
             elif tokens[0] == "h" and len(tokens) >= 3:
                 heap_bytes, word_bits, *region_sizes = map(int, tokens[1:])
                 self.heap = BoardHeap(heap_bytes, word_bits, _pair_up(region_sizes))
+            elif tokens[0] == "j":
+                self._has_project = True
             elif tokens[0] == "l":
                 regions = _pair_up([int(token) for token in tokens[1:]])
                 self.heap = replace(self.heap, released_regions=tuple(region for region in regions if region[0]))
@@ -519,11 +541,11 @@ class FlashSession:
 
     def _is_brownout_file(self, path: str) -> bool:
         size, _digest = self._board_files[path]
-        return (
-            path not in STARTUP_FILES
-            or not size
-            or (size <= MAX_STARTUP_FILE_BYTES and is_brownout_file(path, self._read_file(path)))
-        )
+        if path not in STARTUP_FILES:
+            return True
+        if not size:  # an earlier release could leave that after a power cut, but only once it had made a backup
+            return any(name.startswith(f"{path}.before") for name in self._backup_names)
+        return size <= MAX_STARTUP_FILE_BYTES and is_brownout_file(path, self._read_file(path))
 
     def _is_named_by_config(self, path: str) -> bool:
         return self._has_brownout_config() and f'"{path}"'.encode() in self._read_file(CONFIG_FILE)
@@ -536,22 +558,25 @@ class FlashSession:
 
     def _read_file(self, path: str) -> bytes:
         if path not in self._content_cache:
-            self._ensure_write_code()
-            self._read_pending_answers()
-            self.prompt.serial.write(encode_command(f"t {path}"))
-            lines: list[str] = []
-            while (line := self.prompt.read_line()) != "ok":
-                if not BASE64_LINE.fullmatch(line) or len(lines) > MAX_REPORT_LINES:
-                    raise self._unexpected_answer_error(line)
-                lines.append(line)
-            try:
-                data = b"".join(map(a2b_base64, lines))
-            except ValueError:
-                raise self._unexpected_answer_error(lines[-1]) from None
+            data = self._receive_file(path)
             if path in self._board_files and self._board_files[path][1] != hashlib.sha256(data).hexdigest():
                 raise DamagedTransferError(self.target.board, path)
             self._content_cache[path] = data
         return self._content_cache[path]
+
+    def _receive_file(self, path: str) -> bytes:
+        self._ensure_write_code()
+        self._read_pending_answers()
+        self.prompt.serial.write(encode_command(f"t {path}"))
+        lines: list[str] = []
+        while (line := self.prompt.read_line()) != "ok":
+            if not BASE64_LINE.fullmatch(line) or len(lines) > MAX_REPORT_LINES:
+                raise self._unexpected_answer_error(line)
+            lines.append(line)
+        try:
+            return b"".join(map(a2b_base64, lines))
+        except ValueError:
+            raise self._unexpected_answer_error(lines[-1]) from None
 
     def _remove_or_back_up(self, path: str) -> None:
         """Deletes a file if it is Brownout's, and otherwise moves it to a backup name."""

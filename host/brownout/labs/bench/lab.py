@@ -6,7 +6,6 @@ apply faults to it.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import tempfile
 import time
@@ -145,7 +144,7 @@ class BenchLab(Lab):
         try:
             self._passwords: dict[str, str] = json.loads(Path(self.spec.broker.passwords).read_text(encoding="utf-8"))
             ca_path = Path(self.spec.broker.ca)
-            self._ca_certificate = ca_path.with_suffix(".der").read_bytes()
+            self.ca_certificate = ca_path.with_suffix(".der").read_bytes()
             if has_late_start_date(ca_path):
                 raise ValueError(f"{ca_path} is not yet valid at the time that the boards' clocks start from")
         except (OSError, ValueError) as error:
@@ -223,7 +222,7 @@ class BenchLab(Lab):
     def extra_board_files(self, board: str = "") -> list[FirmwareFile]:
         if board and not self.rig.board(board).tls:
             return []
-        return [FirmwareFile(CA_ON_BOARD, self._ca_certificate, hashlib.sha256(self._ca_certificate).hexdigest())]
+        return [FirmwareFile.of(CA_ON_BOARD, self.ca_certificate)]
 
     def prepare_for_replicas(self) -> None:
         self._choose_proxy(REPLICAS)

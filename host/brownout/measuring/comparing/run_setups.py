@@ -20,6 +20,7 @@ from ...config.campaign.recorded_tables import (
     flatten_tables,
 )
 from ...config.campaign.settings import format_setting_value
+from ...history.program_files import list_differing_files, read_program_files
 from ...history.runs import SET_KEY, firmware_digests, firmware_name
 from ...history.stored_study import SETUP_KEY, StoredStudy
 from ...history.study_folder import SLOWDOWN
@@ -256,6 +257,9 @@ def _are_unlike(first_s: Sequence[float], second_s: Sequence[float]) -> bool:
 def _describe_firmware(first: Setup, second: Setup) -> str:
     """Its folder and its files. Each kind of rig hashes files in its own way."""
     detail = _contrast(firmware_name(first.manifest), firmware_name(second.manifest))
+    if paths := list_differing_files(read_program_files(first.manifest), read_program_files(second.manifest)):
+        rest = f" and {len(paths) - MAX_NAMED_KEYS} more" if len(paths) > MAX_NAMED_KEYS else ""
+        return f"{detail and detail + ', '}other {', '.join(paths[:MAX_NAMED_KEYS])}{rest}"
     first_digests, second_digests = (firmware_digests(setup.manifest) for setup in (first, second))
     if first.manifest.get("rung") != second.manifest.get("rung") or not (first_digests and second_digests):
         return detail

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,7 +23,8 @@ from .lab import create_testbed, require_rig_support
 from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
-from .projects.stored import ProjectCopy, find_project_secrets, unpack_if_changed
+from .projects.for_real_boards import is_project
+from .projects.stored import ProjectCopy, digest_project_files, find_project_secrets, unpack_if_changed
 from .serving.session import ServingSession, choose_outage_session
 from .subject import OwnFirmware
 
@@ -41,7 +42,13 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         return find_project_secrets(self.under_test)
 
     def copy_program(self, rig: Rig) -> StoreProgram | None:
-        return ProjectCopy(self.under_test).store if runs_projects(rig) else None
+        return ProjectCopy(self.under_test).store if self._has_project_on(rig) else None
+
+    def _has_project_on(self, rig: Rig) -> bool:
+        return runs_projects(rig) or (is_project(self.under_test.program) and not rig.place.creates_boards)
+
+    def digest_program(self, rig: Rig, boards: Sequence[str]) -> dict[str, dict[str, str]]:
+        return digest_project_files(self.under_test, rig, boards) if self._has_project_on(rig) else {}
 
     def recall_program(self, plan_json: dict[str, Any], folder: Path, notify: Callable[[str], None]) -> dict[str, Any]:
         """A search makes no run without faults, so it is also told what that run has shown of the program."""
@@ -56,7 +63,7 @@ class OwnFirmwareRun(OwnFirmware, RunPart):
         return plan_json | {"under_test": plan_json["under_test"] | keys}
 
     def create_testbed(self, rig: Rig, setup: RunSetup) -> SessionTestbed:
-        return create_testbed(setup.plan, rig, setup.directory, setup.progress)
+        return create_testbed(setup.plan, rig, setup.directory, setup.progress, setup.campaign_source)
 
     def create_simulation(self, plan: Plan, rig: Rig, record: RunRecorder, progress: Progress) -> BaseSession:
         """All outages come in one timeline, also with `by_kind`."""

@@ -135,7 +135,7 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
 
     def list_missing_software(self, rig: Rig) -> list[str]:
         if self.under_test.program and not rig.place.creates_boards:
-            return ["its example firmware on the boards (`brownout new outage` tests yours)"]
+            return ["its firmware on the boards (`brownout flash --campaign` installs it)"]
         return []
 
     def with_chosen_boards(self, campaign: Campaign, rig: Rig, board_names: Sequence[str]) -> Campaign:

@@ -16,6 +16,7 @@ from ....labs.components import flash_image
 from ....labs.components.broker import HOST
 from ....labs.components.chip import ChipModel
 from ....labs.components.process import LabError
+from ..projects.connection import ANY_WIFI_NAME, Connection, fill_files, list_used_names, read_authority
 from ..projects.output_threads import find_output_threads
 from ..projects.project import START_FILES, Project, load_project
 from .error_constants import fold_error_constants
@@ -103,16 +104,21 @@ class ProjectBoards:
         for note in sorted(notes - {""}):
             warn(f"warning: {note}")
         for number, (name, port) in enumerate(ports.items(), 1):
-            project, values = projects[paths[name]], list_template_values(name, number, port)
+            project = projects[paths[name]]
+            connection = Connection(
+                name, number, HOST, port, tls=bool(self.certificate), authority=read_authority(self.certificate)
+            )
             templates = {**self.files, **self.roles.get(name, {}).get("files", {})}
-            texts = {path: fill_template(text, values) for path, text in templates.items()}
-            files = {**project.files, **{path: text.encode() for path, text in texts.items()}}
+            own_files = fill_files(templates, connection)
+            files = {**project.files, **own_files}
             image = flash_folder / f"{name}.bin"
             kind = self.board or project.guess_board()
             is_assumed = not (self.board or project.find_board())
             settings = describe_board(
                 project, kind, number, port, has_tls=bool(self.certificate), is_kind_assumed=is_assumed, release=release
             )
+            if "wifi_name" in list_used_names(templates.values()):
+                settings["wifi_names"] = list(dict.fromkeys([ANY_WIFI_NAME, *settings["wifi_names"]]))
             if heap_kib := self.roles.get(name, {}).get("heap_kib"):
                 settings["free_bytes"] = 1024 * heap_kib
             if web_answer := self.roles.get(name, {}).get("web_answer"):
@@ -126,5 +132,5 @@ class ProjectBoards:
             board = create_board(name, model, image, serial_folder / name, settings)
             board.project_files = set(project.files)
             links.air.own_names.update(self.roles.get(name, {}).get("own_networks", ()))
-            links.add_board(board, "\n".join([project.source, *texts.values()]))
+            links.add_board(board, "\n".join([project.source, *(own_files[path].decode() for path in templates)]))
             yield board

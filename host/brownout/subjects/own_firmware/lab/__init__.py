@@ -135,7 +135,9 @@ def command_for_search(rig: Rig) -> BoardCommand:
     return command
 
 
-def create_testbed(plan: Plan, rig: Rig, directory: Path | None, progress: Progress) -> SessionTestbed:
+def create_testbed(
+    plan: Plan, rig: Rig, directory: Path | None, progress: Progress, source: str = ""
+) -> SessionTestbed:
     """Returns the testbed for a plan with [under_test]. directory: the run's folder, or None in a search."""
     if isinstance(rig.place, ChipSpec):
         from .chips import BlackBoxChipTestbed
@@ -148,4 +150,4 @@ def create_testbed(plan: Plan, rig: Rig, directory: Path | None, progress: Progr
     from .testbed import BlackBoxTestbed
 
     assert directory is not None
-    return BlackBoxTestbed(rig, plan, directory, progress)
+    return BlackBoxTestbed(rig, plan, directory, progress, source)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -15,6 +14,7 @@ from ....config.rig.health_checks import RUNNING_SIGN
 from ....contracts import Progress
 from ....labs.lab import ForeignBoards, LabSetup
 from ....labs.virtual import VirtualSpec
+from ..projects.connection import spell_boolean
 from .requests import fill_placeholders
 
 PARTITION_KINDS = ("split", "one_way")
@@ -53,8 +53,10 @@ def _fill_in_values(under_test: UnderTest, files: Mapping[str, str]) -> dict[str
     """A boolean is written as the kind of file has it."""
     filled = {}
     for name, text in files.items():
-        spell = str if name.endswith(".py") else json.dumps
-        values = {key: spell(value) if isinstance(value, bool) else value for key, value in under_test.values.items()}
+        values = {
+            key: spell_boolean(value, name) if isinstance(value, bool) else value
+            for key, value in under_test.values.items()
+        }
         filled[name] = fill_placeholders(text, values)
     return filled
 
@@ -74,18 +76,39 @@ def _describe_observed(under_test: UnderTest, board: str) -> dict[str, Any] | No
     return {"pins": pins, "expressions": expressions} if pins or expressions else None
 
 
-def _describe_role(under_test: UnderTest, board: str) -> dict[str, Any]:
+def list_file_templates(under_test: UnderTest, board: str) -> dict[str, str]:
+    """A board's `files`, in which only its connection is still to be filled in."""
+    return _fill_in_values(under_test, {**under_test.files, **_pick_board_files(under_test, board)})
+
+
+def _pick_board_files(under_test: UnderTest, board: str) -> dict[str, str]:
     texts = {name: pick_for_board(by_board, board) for name, by_board in under_test.board_files.items()}
-    files = {name: text for name, text in texts.items() if text is not None}
+    return {name: text for name, text in texts.items() if text is not None}
+
+
+def _describe_role(under_test: UnderTest, board: str) -> dict[str, Any]:
     return {
         "program": under_test.program_for_board(board),
-        "files": _fill_in_values(under_test, files),
+        "files": _fill_in_values(under_test, _pick_board_files(under_test, board)),
         "heap_kib": under_test.heap_kib,
         "micropython": under_test.micropython,
         "own_networks": under_test.own_networks,
         "web_answer": under_test.web_answer,
         "observed": _describe_observed(under_test, board),
     }
+
+
+def list_broker_users(under_test: UnderTest, boards: Sequence[str]) -> frozenset[str]:
+    """Those that cannot be judged without the broker."""
+    return frozenset(
+        name
+        for name in boards
+        if under_test.board_overrides(name).client_id
+        or any(kind == TOPIC for kind, _text in under_test.health_checks(name).values())
+        or any(sign.topic for sign in under_test.state_signs.values())
+        or any(value.topic for value in under_test.list_observed_values(name).values())
+        or any(form.uses_broker and form.is_served_by(name) for form in under_test.requests.values())
+    )
 
 
 def build_lab_setup(
@@ -98,18 +121,9 @@ def build_lab_setup(
     drives_pins: bool = False,
 ) -> LabSetup:
     identities = {board.name: under_test.board_overrides(board.name) for board in boards}
-    broker_users = frozenset(
-        name
-        for name, identity in identities.items()
-        if identity.client_id
-        or any(kind == TOPIC for kind, _text in under_test.health_checks(name).values())
-        or any(sign.topic for sign in under_test.state_signs.values())
-        or any(value.topic for value in under_test.list_observed_values(name).values())
-        or any(form.uses_broker and form.is_served_by(name) for form in under_test.requests.values())
-    )
     foreign = ForeignBoards(
         identities,
-        broker_users,
+        list_broker_users(under_test, [*identities]),
         certificate=under_test.certificate,
         key=under_test.key,
         project=describe_project(under_test, [*identities], drives_pins=drives_pins),

@@ -1,7 +1,8 @@
-"""The testbed for users' own firmware: virtual boards that are given a program, or real boards just as they are.
+"""The testbed for users' own firmware: virtual boards that are given a program, or real boards that have theirs.
 
-A real board is never flashed, and is sent nothing unless the campaign has an `ask`. Every change that faults make to
-power and network passes through here, so that it is recorded alongside the boards' output. Must not judge.
+Real boards are first compared with the campaign's `program`, if it has one (installing.py). Otherwise they are sent
+only what the campaign asks for. Every change that faults make to power and network passes through here, so that it is
+recorded alongside the boards' output. Must not judge.
 """
 
 from __future__ import annotations
@@ -33,13 +34,16 @@ from ....hardware.transport.cables import SerialHub
 from ....hardware.transport.host_lag import HostLagMonitor
 from ....hardware.transport.mqtt import MqttConnection
 from ....hardware.transport.telemetry import Telemetry
+from ....history.program_files import FOUND_ON_BOARDS_KEY
 from ....history.types import BoardEvent
 from ....labs.bench.lab import BenchLab
 from ....labs.bench.power import BenchPower
 from ....labs.lab import Lab
 from ....labs.virtual.switches import ask_local_lab, drive_pin, fetch_link_events
 from ....labs.watched_rig import WatchedRig
+from ..projects.for_real_boards import is_project
 from .health import HealthCheckMixin, describe_project_boards
+from .installing import CampaignProjects, RunStart
 from .lab_needs import PARTITION_KINDS, build_lab_setup, runs_projects
 from .observer import BoardObserver
 from .page_visits import VISIT_COMMAND_TIMEOUT_S, start_visits
@@ -55,11 +59,13 @@ BROKER_RETRY_S = 0.04  # after a restart of its broker, a lab lets the boards wa
 class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
     """The testbed for a plan with [under_test]."""
 
-    def __init__(self, rig: Rig, plan: Plan, directory: Path, progress: Progress) -> None:
+    def __init__(self, rig: Rig, plan: Plan, directory: Path, progress: Progress, source: str = "") -> None:
+        """source: the campaign's file, for the advice of an error."""
         rig = without_unique_ids(rig)
         super().__init__(rig, plan.boards, directory=directory, cluster=1, seed=plan.seed, progress=progress)
         assert plan.under_test is not None
-        self._plan = plan
+        self._plan, self._source = plan, source or plan.campaign
+        self._start = RunStart()
         self.under_test: UnderTest = plan.under_test
         self.observer = BoardObserver([board.name for board in plan.boards], plan.under_test, self.now_ns)
         self.observer.subscribe(self.cluster_state.on_events)
@@ -98,6 +104,10 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self._must_restore_power = lab.restores_power_on_failure
         if lab.was_already_running:
             self.heal()
+        if is_project(self.under_test.program) and not self.rig.place.creates_boards:
+            projects = CampaignProjects(self, self._plan, self.progress)
+            is_resumed = self.resumption is not None
+            self._start = projects.prepare_run(self._source, lambda name: power.reset([name]), is_resumed=is_resumed)
         self.power.off(self.names)
         states = self.power.state(self.names)
         lab.discard_console_output()
@@ -110,8 +120,9 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         self.power.on([name for name, state in states.items() if not state.on or name in maybe_powered])
         lab.set_serial_hub(self.hub)
         # The last trial may have left a board hanging, and a resumed run needs a boot that it hears from the start.
-        for name in self.names if self.under_test.is_trial or self.resumption else ():
-            if states[name].on and name not in maybe_powered:
+        needs_boot = self.under_test.is_trial or self.resumption
+        for name in self.names:
+            if states[name].on and (name in self._start.at_prompt or (needs_boot and name not in maybe_powered)):
                 with suppress(RigError):  # nothing can reset it, but it may work anyway
                     self.power.reset([name])
         self._stack.callback(self._stop_signal.set)
@@ -280,6 +291,7 @@ class BlackBoxTestbed(HealthCheckMixin, WatchedRig):
         """Adds `counts_connections`. If it is true, network faults never reached a board that has no connections."""
         return {
             **super().facts(),
+            **({FOUND_ON_BOARDS_KEY: self._start.found} if self._start.found else {}),
             "counts_connections": not isinstance(self.lab, BenchLab) or self.lab.sees_devices,
             "counts_syns": self.lab.description["mqtt"].get("counts_syns", False),  # attempts at a closed port
         }
@@ -346,8 +358,8 @@ def require_users_firmware(hub: SerialHub) -> None:
     """Raises RigError if a console shows that its board runs Brownout's firmware."""
     if boards := [name for name, cable in hub.cables.items() if cable.has_unexpected_frames]:
         raise RigError(
-            f"Brownout's firmware runs on {', '.join(boards)}, and outage campaigns test yours. Put yours on the"
-            " boards; `brownout flash --give-back` restores the files that they had before"
+            f"Brownout's firmware runs on {', '.join(boards)}, and outage campaigns test yours. `brownout flash"
+            " --campaign` installs a campaign's `program`, and --give-back restores the files that they had before"
         )
 
 

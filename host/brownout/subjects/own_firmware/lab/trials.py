@@ -26,6 +26,7 @@ from ....execution.run_record import FolderRecord
 from ....history.checkpoint import RESUME_FOLDER, Checkpoint
 from ....history.documents import read_manifest
 from ....history.folder import MANIFEST, TRIALS_FOLDER, TRIALS_KEY
+from ....history.program_files import FOUND_ON_BOARDS_KEY
 from ....labs.kinds import lab_kind_for
 from ....labs.virtual import VirtualSpec
 from ....util.toml_reader import spelling_hint
@@ -215,11 +216,18 @@ class TrialsSession(OutageSession):
             self.progress(f"outage {number} of {len(trials)}: {trial.kind}", 1, 1)
             try:
                 self._runs[trial.folder_name](progress=self.progress)
+                self._note_what_boards_held(trial)
             except RigError as error:
                 self._entries[trial.folder_name]["error"] = str(error)
                 if number == 1 or not error.definite:
                     raise
                 return
+
+    def _note_what_boards_held(self, trial: Trial) -> None:
+        """The first trial has compared real boards with the project."""
+        folder = self.record.path / TRIALS_FOLDER / trial.folder_name
+        if (folder / MANIFEST).exists() and (found := read_manifest(folder).get(FOUND_ON_BOARDS_KEY)):
+            self.manifest.setdefault(FOUND_ON_BOARDS_KEY, found)
 
     def _run_side_by_side(self, lab_count: int) -> None:
         errors: dict[str, TrialError] = run_side_by_side(self._runs, lab_count, self.progress)

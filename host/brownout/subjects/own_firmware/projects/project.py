@@ -94,6 +94,7 @@ class Project:
     modules: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     left_out_note: str = ""
+    left_out_files: list[str] = field(default_factory=list)
     name: str = ""  # of its folder, and of the file that starts it
     unfilled_files: list[str] = field(default_factory=list)  # settings that are only an example, or made up
     release: str = ""  # of the MicroPython whose packages it gets; empty: the newest
@@ -229,6 +230,7 @@ def _keep_what_fits(project: Project, sizes: Mapping[str, int]) -> None:
     # The order decides the layout of the flash, which has to be the same for a run's copy of the project.
     project.files = {name: project.files[name] for name in sorted({*flash_names, *project.modules})}
     if left_out := sorted(sizes.keys() - project.files.keys(), key=lambda name: (-sizes[name], name)):
+        project.left_out_files = left_out
         others = f" and {len(left_out) - MAX_NAMED_FILES} more" if len(left_out) > MAX_NAMED_FILES else ""
         project.left_out_note = f"a board's flash has no room for {', '.join(left_out[:MAX_NAMED_FILES])}{others}"
         project.notes.append(project.left_out_note)

@@ -8,15 +8,18 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
 from ....config.campaign.under_test import UnderTest
+from ....config.rig.file import Rig
 from ....errors import RigError, UsageError
+from ....hardware.flashing.project_record import digest_of
 from ....history.documents import read_manifest
 from ....history.folder import MANIFEST, TRIALS_FOLDER
+from ....history.program_files import FOUND_ON_BOARDS_KEY, read_program_files
 from ....history.runs import list_run_folders
 from ....history.secret_search import find_named_secrets, list_campaign_texts
 from ....history.stand_ins import StandIns
@@ -28,6 +31,7 @@ from ....history.stored_program import (
     read_stored_program,
 )
 from ....util.atomic_write import write_bytes
+from .for_real_boards import RealProject
 from .project import load_project
 
 
@@ -36,6 +40,24 @@ def find_project_secrets(under_test: UnderTest) -> StandIns:
     files = (ProjectCopy(under_test).files if under_test.program else {}) | list_campaign_texts(asdict(under_test))
     places = find_named_secrets(files, under_test.secrets)
     return StandIns().add(places, " ".join([*files, *under_test.all_programs, under_test.library]))
+
+
+def digest_project_files(under_test: UnderTest, rig: Rig, boards: Sequence[str]) -> dict[str, dict[str, str]]:
+    """Board -> path -> digest. Secrets are masked first, since a digest would confirm a guess at a short one.
+
+    It is empty if a project cannot be loaded; the lab then says why.
+    """
+    stand_ins, digests = find_project_secrets(under_test), {}
+    for program in under_test.all_programs:
+        try:
+            files = RealProject(program, under_test, rig).files
+        except (RigError, UsageError, OSError):
+            return {}
+        digests[program] = {
+            os.fsencode(stand_ins.mask(name, "name")).decode(errors="replace"): digest_of(stand_ins.mask(data, name))
+            for name, data in files.items()
+        }
+    return {board: digests[under_test.program_for_board(board)] for board in boards}
 
 
 class ProjectCopy:
@@ -62,7 +84,14 @@ class ProjectCopy:
 
     def store(self, run: Path) -> None:
         """Call it when the boards have stopped, since only then is it known what they have used."""
-        opened_by_board = read_manifest(run).get(OPENED_FILES_KEY, {}) if (run / MANIFEST).exists() else {}
+        manifest = read_manifest(run) if (run / MANIFEST).exists() else {}
+        opened_by_board = manifest.get(OPENED_FILES_KEY, {})
+        if FOUND_ON_BOARDS_KEY in manifest:  # Real boards do not tell, so the files that the code names count.
+            code = b"".join(self.files.get(name, b"") for name in self._modules)
+            opened_by_board = {
+                board: [path for path in paths if os.fsencode(Path(path).name) in code]
+                for board, paths in read_program_files(manifest).items()
+            }
         names = set(self._modules) if opened_by_board else set()
         names.update(*map(read_stored_program, list_run_folders(run / TRIALS_FOLDER)))
         for board, opened in opened_by_board.items():
