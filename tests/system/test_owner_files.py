@@ -5,8 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import threading
-from collections.abc import Iterator, Mapping
-from pathlib import Path
+from collections.abc import Iterator
 
 import pytest
 from brownout.errors import RigError
@@ -15,48 +14,13 @@ from brownout.hardware.flashing.flash import flash_boards, restore_boards
 from brownout.hardware.flashing.prompt import BoardPrompt
 from brownout.hardware.flashing.session import FlashResult, FlashSession, FlashTarget, build_config_file
 from brownout.hardware.transport.cable import open_port
-from brownout.labs.components.flash_image import Geometry, create, read_files
 from brownout.labs.desk.ports import identify_ports
 from flash_helpers import MODEL, exec_on_board, flash_single_board, make_flash_target
 from mqtt_helpers import wait_until
+from owner_board import OWNER_FILES, OwnerBoard
 from thoroughness import quick_or_long
-from virtual_lab_helpers import start_lab
 
 pytestmark = [pytest.mark.rest, pytest.mark.system]
-
-OWNER_FILES = {
-    "boot.py": b"print('mine')\n",
-    "main.py": b"print('thermostat, three weeks of work')\n",
-    "config.json": b'{"target": 21.5, "board": 1, "cluster": 7}\n',
-    "log.csv": b"1,2\n",
-}
-
-
-class OwnerBoard:
-    """b1 of a lab, with the files that a test wants there."""
-
-    def __init__(self, folder: Path) -> None:
-        self.lab = start_lab(folder, "b1")
-        self.flash_image = self.lab.directory / "flash" / "b1.bin"
-
-    def load_files(self, files: Mapping[str, bytes]) -> None:
-        self.lab.labctl_json("power", "off", "b1")
-        create(self.flash_image, Geometry(), files)
-        self.lab.labctl_json("power", "on", "b1")
-
-    @property
-    def files(self) -> dict[str, bytes]:
-        """What is on its flash, once its power is off."""
-        self.lab.labctl_json("power", "off", "b1")
-        files = read_files(self.flash_image, Geometry())
-        self.lab.labctl_json("power", "on", "b1")
-        return files
-
-    @property
-    def write_count(self) -> int:
-        """Programs and erases of its flash so far."""
-        counters = self.lab.labctl_json("power", "state", "b1")["b1"]["flash"]
-        return int(counters["programs"] + counters["erases"])
 
 
 @pytest.fixture(scope="module")

@@ -44,6 +44,7 @@ def fit_campaign_to_rig(campaign: Campaign, rig: Rig) -> tuple[Campaign, tuple[s
     if campaign.as_written is not None:
         campaign = replace(campaign, as_written=fit_campaign_to_rig(campaign.as_written, rig)[0])
     rig = rig.to_flash() if PlanPart.of(campaign.subject).is_flashed else rig
+    campaign = PlanPart.of(campaign.subject).without_impossible_parts(campaign, rig, notes)
     campaign = substitute_unsupported_faults(campaign, rig, notes)
     if rig.place.fits_campaigns:
         campaign = _reduce_to_available_boards(campaign, rig, notes)

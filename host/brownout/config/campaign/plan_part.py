@@ -31,6 +31,10 @@ class PlanPart(SubjectPart):
         """What a bundled campaign would need on this rig's boards, for lists of the campaigns that a rig can run."""
         return []
 
+    def without_impossible_parts(self, campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
+        """Leaves out what the rig cannot do and the campaign can do without, and says so in `notes`."""
+        return campaign
+
     def with_chosen_boards(self, campaign: Campaign, rig: Rig, board_names: Sequence[str]) -> Campaign:
         """Adapts the campaign to the boards that the planner has chosen."""
         return campaign

@@ -78,6 +78,7 @@ MAX_WEB_ANSWER_LENGTH = 4096
 MAX_AWAITED_KEEP_ALIVE_S = 300  # without `notice_within_s`, a longer one gives no more time than this one
 UNANNOUNCED_NOTICE_S = 60  # the time to notice a dead connection without a keep-alive
 OWN_FILE_VALUES = ("board", "number", "host", "port")  # the lab fills these into `files`
+IMAGE_SUFFIXES = (".uf2", ".bin", ".elf", ".hex")
 MAX_SEARCH_S = 86_400
 MAX_FILE_LENGTH = 4096  # characters per file in [under_test.files]
 
@@ -169,6 +170,7 @@ class UnderTest:
     requests: Mapping[str, RequestForm] = field(default_factory=dict)
     values: Mapping[str, Any] = field(default_factory=dict)
     fresh_files: bool = False
+    skip_virtual: bool = False
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -321,6 +323,11 @@ class UnderTest:
             )
 
 
+def is_project(program: str) -> bool:
+    """Whether this value of `program` names MicroPython code."""
+    return bool(program) and not program.lower().endswith(IMAGE_SUFFIXES)
+
+
 def is_index_url(source: str) -> bool:
     return source.startswith(("http://", "https://"))
 
@@ -420,6 +427,8 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
                  " Contents that differ are a table by board, like `program`", None),
     "fresh_files": Key(BOOLEAN, "whether a run first removes what an installed `program` has written on real boards,"
                        " as it always does with `requests`", False),
+    "skip_virtual": Key(BOOLEAN, "whether real boards are tested without the pins, expressions and faults that need"
+                        " virtual ones, and the rules that use those", False),
     "values": Key(TABLE.read_by(_read_file_values), "further names for `files`, such as `{period_s}`, which `--set`"
                   " can vary", None),
     "secrets": Key(TEXTS, "further [secrets](../concepts/security.md#keys-and-passwords): each is the name of a setting"

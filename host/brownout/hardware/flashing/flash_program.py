@@ -285,7 +285,13 @@ def _order_g(*numbers):
         port.release()
 """
 
+# After a power cut in a move between folders, LittleFS hides another file of the old folder, until any call that may
+# write completes the move. Removing a file that is not there is such a call.
 COMMAND_LOOP_CODE = r"""
+try:
+    os.remove("brownout_node.none")
+except OSError:
+    pass
 _say("\na\n")
 _words = "\n".join(_walk("", []) + _about())
 _say("c %s\n" % _check(_words.encode()))

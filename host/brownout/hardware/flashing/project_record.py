@@ -112,16 +112,18 @@ class Update:
 
     removed: files of Brownout's that are no longer wanted. set_aside: what is in the way, and is not Brownout's.
     left_changed: files of the project that the application has changed, and that stay so.
+    deleted: those among `written` that it may have deleted. They come back, but are no reason for an update.
     """
 
     written: list[str] = field(default_factory=list)
     removed: list[str] = field(default_factory=list)
     set_aside: list[str] = field(default_factory=list)
     left_changed: list[str] = field(default_factory=list)
+    deleted: list[str] = field(default_factory=list)
 
     @property
     def paths(self) -> list[str]:
-        return sorted({*self.written, *self.removed, *self.set_aside})
+        return sorted({*self.written, *self.removed, *self.set_aside} - {*self.deleted})
 
 
 def plan_update(project: BoardProject, holdings: Holdings, *, keeps_data: bool) -> Update:
@@ -132,10 +134,13 @@ def plan_update(project: BoardProject, holdings: Holdings, *, keeps_data: bool) 
         if holdings.digests.get(path) == digest:
             continue
         is_same_version = record.files.get(path) == digest and path not in record.coming
-        if keeps_data and is_same_version and project.may_write(path):
+        is_applications_work = keeps_data and is_same_version and project.may_write(path)
+        if is_applications_work and path in holdings.sizes:
             update.left_changed.append(path)
-        else:
-            update.written.append(path)
+            continue
+        update.written.append(path)
+        if is_applications_work:
+            update.deleted.append(path)
 
     needed_folders = {parent for path in update.written for parent in list_parents(path)}
     for path in sorted(holdings.sizes):

@@ -9,6 +9,7 @@ from typing import Any
 
 from ...config.campaign.file import Campaign
 from ...config.campaign.planner import Plan
+from ...config.campaign.under_test import is_project
 from ...config.rig.file import Rig
 from ...contracts import Progress
 from ...execution.base_session import BaseSession, RunRecorder, SessionTestbed
@@ -23,7 +24,6 @@ from .lab import create_testbed, require_rig_support
 from .lab.lab_needs import runs_projects
 from .lab.session import OutageSession
 from .lab.trials import TrialsSession, split_into_trials
-from .projects.for_real_boards import is_project
 from .projects.stored import ProjectCopy, digest_project_files, find_project_secrets, unpack_if_changed
 from .serving.session import ServingSession, choose_outage_session
 from .subject import OwnFirmware

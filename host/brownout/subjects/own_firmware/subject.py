@@ -13,7 +13,7 @@ from typing import Any
 from ...config.campaign.check_table import ALWAYS, RUN_HEALTH_ROWS, CheckRow, ChecksPart, Holds, Needs
 from ...config.campaign.file import Campaign, CampaignPart
 from ...config.campaign.plan_part import PlanPart
-from ...config.campaign.under_test import UNDER_TEST_KEYS, UnderTest, is_index_url
+from ...config.campaign.under_test import UNDER_TEST_KEYS, UnderTest, is_index_url, is_project
 from ...config.faults.kinds import WIRED_FAULTS, WORLD_KINDS
 from ...config.faults.outage_kinds import group_into_outages, name_outage
 from ...config.rig.file import Rig
@@ -26,6 +26,7 @@ from ...util.plurals import format_count
 from ...util.toml_reader import TomlTable
 from .campaign_file import format_under_test, parse_outage_campaign
 from .serving.operations import register_operations
+from .virtual_only import without_virtual_keys, without_virtual_outages
 
 PREINSTALLED_FIRMWARE = "preinstalled"  # its name, if the boards had it before the run
 CHECK_NAMES = (
@@ -34,13 +35,11 @@ CHECK_NAMES = (
 )
 KEY_BY_OPTIONAL_CHECK = {"agreement": "state", "one_leader": "leads", "power_cuts": "search_s"}
 SIMULATED_ONLY_FOR_PROJECTS = ("broker_off", "broker_refuse", "broker_drop", "retained_command", "uptime", *WORLD_KINDS)
-IMAGE_SUFFIXES = (".uf2", ".bin", ".elf", ".hex")
 
 
 def _explain_need_for_real_time(values: Mapping[str, Any]) -> str:
     """values: those of [under_test]. Returns an empty text if the simulator can run it."""
-    program = str(values.get("program") or "")
-    if not program or program.lower().endswith(IMAGE_SUFFIXES):
+    if not is_project(str(values.get("program") or "")):
         return "its firmware cannot be simulated, since it is no MicroPython project in `program`"
     return "its boards use TLS, which cannot be simulated" if values.get("certificate") else ""
 
@@ -137,6 +136,16 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
         if self.under_test.program and not rig.place.creates_boards:
             return ["its firmware on the boards (`brownout flash --campaign` installs it)"]
         return []
+
+    def without_impossible_parts(self, campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
+        """A campaign of `new outage` has every kind of outage that the simulator knows, and each stands by itself."""
+        if rig.place.creates_boards:
+            return campaign
+        if self.under_test.skip_virtual:
+            campaign = without_virtual_keys(campaign, notes)
+        if self.under_test.skip_virtual or (self.under_test.by_kind and self.under_test.program):
+            campaign = without_virtual_outages(campaign, self.fault_support(rig), notes)
+        return campaign
 
     def with_chosen_boards(self, campaign: Campaign, rig: Rig, board_names: Sequence[str]) -> Campaign:
         return replace(campaign, under_test=self.under_test.with_rig_settings(board_names, rig.boards, campaign.source))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from ....config.campaign.planner import Plan
 from ....config.campaign.under_test import NETWORK_KINDS, UnderTest
-from ....config.faults.kinds import HOST, WORLD_KINDS
+from ....config.faults.kinds import HOST
 from ....config.rig.file import Rig
 from ....contracts import Progress
 from ....errors import UsageError
@@ -17,6 +17,7 @@ from ....labs.kinds import lab_kind_for
 from ....labs.virtual import VirtualSpec
 from ....labs.virtual.command import BoardCommand
 from ..projects.project import find_start
+from ..virtual_only import SKIP_ADVICE, explain_virtual_fault, explain_virtual_keys
 from .lab_needs import list_quiet_boards, runs_projects
 
 
@@ -84,42 +85,21 @@ def _require_possible_faults(plan: Plan, *, runs_project: bool) -> None:
     """runs_project: whether the boards are virtual MicroPython boards."""
     if any(HOST in fault.parameters.get(end, ()) for fault in plan.faults for end in ("from", "to")):
         raise UsageError("with your own firmware, `one_way` acts between boards; `isolate` cuts one off from the host")
-    if not runs_project and any(fault.parameters.get("way") == "no internet" for fault in plan.faults):
-        raise UsageError(
-            'only on virtual MicroPython boards can name lookups and NTP fail; remove the faults with way = "no'
-            ' internet", or use --rig virtual'
-        )
-    if not runs_project and any("channel" in fault.parameters for fault in plan.faults):
-        raise UsageError("only the router of virtual MicroPython boards can change its `channel`; use --rig virtual")
-    if not runs_project and (kinds := [fault.kind for fault in plan.faults if fault.kind in WORLD_KINDS]):
-        raise UsageError(f"`{kinds[0]}` needs virtual MicroPython boards; remove that fault, or use --rig virtual")
-    if not runs_project and any(fault.kind == "jump" for fault in plan.faults):
-        raise UsageError(
-            "only the clocks of virtual MicroPython boards can be set; remove `jump`, or use --rig virtual"
-        )
+    for reason in () if runs_project else filter(None, map(explain_virtual_fault, plan.faults)):
+        raise UsageError(reason)
 
 
 def _require_projects_where_needed(under_test: UnderTest, rig: Rig) -> None:
     if runs_projects(rig):
         return
-    if any(sign.expression for sign in under_test.state_signs.values()):
-        raise UsageError("only virtual MicroPython boards can report an `expression`; name a line or a topic instead")
+    if reasons := explain_virtual_keys(under_test):
+        lines = [f"{key}: {reason}" for key, reason in reasons.items()]
+        raise UsageError("\n".join(lines if rig.place.creates_boards else [*lines, SKIP_ADVICE]))
     for name, value in under_test.observe.items():
-        if value.needs_project:
-            what = "an `expression`" if value.expression else "a `pin`"
-            raise UsageError(
-                f"observe.{name}: only virtual MicroPython boards can report {what}; name a line or a topic instead"
-            )
         if value.topic and isinstance(rig.place, ChipSpec):
             raise UsageError(f"observe.{name}: emulated chips have no network; name a console line instead")
     if isinstance(rig.place, ChipSpec) and any(form.uses_broker for form in under_test.requests.values()):
         raise UsageError("emulated chips have no network: `requests` in [under_test] must use the console")
-    if under_test.web_answer:
-        raise UsageError("only virtual MicroPython boards have a stub for their web server; remove `web_answer`")
-    if any(under_test.calls_every_s.values()):
-        raise UsageError("only the requests of virtual MicroPython boards can be counted; remove `calls_every_s`")
-    if any(entry.pin is not None for entry in under_test.inputs):
-        raise UsageError("only on virtual MicroPython boards can an input drive a `pin`; give it a `text` instead")
     if isinstance(rig.place, ChipSpec) and (under_test.programs or under_test.state_signs):
         raise UsageError("emulated chips have no network, and so no roles and nothing to agree on; use --rig virtual")
 

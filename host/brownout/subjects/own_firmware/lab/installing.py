@@ -15,7 +15,7 @@ from ....config.campaign.file import Campaign
 from ....config.campaign.fit import fit_campaign_to_rig
 from ....config.campaign.planner import Plan
 from ....config.campaign.planner import plan as make_plan
-from ....config.campaign.under_test import UnderTest
+from ....config.campaign.under_test import UnderTest, is_project
 from ....config.rig.boards import load_board_model
 from ....config.rig.file import PlannedBoard, Rig
 from ....contracts import Progress
@@ -31,7 +31,7 @@ from ....labs.desk.lab import DeskLab, broker_host
 from ....labs.open_rig import OpenRig
 from ....util.plurals import inflect
 from ..projects.connection import Connection, fill_files, list_used_names, read_authority
-from ..projects.for_real_boards import RealProject, is_project
+from ..projects.for_real_boards import RealProject
 from .lab_needs import list_broker_users, list_file_templates
 
 # (the use of a rig, board). The trials of one run need not wait for such a board's prompt again.
@@ -247,6 +247,7 @@ def plan_for_flashing(campaign: Campaign, rig: Rig) -> Plan:
         raise UsageError(
             f"{campaign.source} has no MicroPython project to flash; allowed: a folder as `program` in [under_test]"
         )
+    campaign = replace(campaign, faults=(), nemesis=None, waits=())  # the rig need not support them for this
     plan = make_plan(fit_campaign_to_rig(campaign, rig)[0], rig, 1)
     if others := [board.name for board in plan.boards if not board.model]:
         raise UsageError(

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, Self
 
 from ....config.campaign.planner import Plan
-from ....config.campaign.under_test import HTTP, PORT, TOPIC, UnderTest
+from ....config.campaign.under_test import HTTP, PORT, TOPIC, UnderTest, is_project
 from ....config.rig.file import Rig
 from ....contracts import Progress
 from ....errors import RigError
@@ -41,7 +41,6 @@ from ....labs.bench.power import BenchPower
 from ....labs.lab import Lab
 from ....labs.virtual.switches import ask_local_lab, drive_pin, fetch_link_events
 from ....labs.watched_rig import WatchedRig
-from ..projects.for_real_boards import is_project
 from .health import HealthCheckMixin, describe_project_boards
 from .installing import CampaignProjects, RunStart
 from .lab_needs import PARTITION_KINDS, build_lab_setup, runs_projects

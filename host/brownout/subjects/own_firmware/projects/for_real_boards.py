@@ -23,7 +23,6 @@ from ....labs.bench import BenchSpec
 from .project import Project, find_start, load_project, parse_source
 from .settings import SETTINGS_MODULE, make_up_settings
 
-IMAGE_SUFFIXES = (".uf2", ".bin", ".elf", ".hex")
 # Such files stay behind if the project is too large for a virtual board, and its code does not name them.
 DOCUMENT_SUFFIXES = (
     *(".md", ".pdf", ".png", ".jpg", ".jpeg", ".gif", ".svg", ".webp", ".mp4", ".mov"),
@@ -34,10 +33,6 @@ MQTT_LIBRARY = re.compile(
 )  # it can speak TLS, but only if it is told to
 TLS_WORD = re.compile(r"(?i)(?<![a-z])(?:u?ssl|tls)(?![a-z])")
 TEXT_STAND_IN = re.compile(rb"XX[a-z]{4}XX")
-
-
-def is_project(program: str) -> bool:
-    return bool(program) and not program.lower().endswith(IMAGE_SUFFIXES)
 
 
 def identify_project(program: str) -> str:
