@@ -102,11 +102,11 @@ def test_owners_files_come_back_after_power_cuts_inside_writes(board, seed, sing
 
 
 def test_file_that_a_torn_move_hides_is_seen(board):
-    board.load_files({"a.txt": b"", "folder/b.txt": b"", "main.py": b"# mine"})
+    board.load_files({"a.txt": b"", "www/b.txt": b"", "main.py": b"# mine"})
     board.lab.labctl_json("power", "cut-mid-write", "b1", "2", "0")
     with pytest.raises((RigError, OSError, TransportError)):
-        exec_on_board(board.lab, "import os; os.rename('a.txt', 'folder/a.txt')")
-    assert board.files.keys() == {"folder/a.txt", "folder/b.txt"}  # LittleFS has this flaw
+        exec_on_board(board.lab, "import os; os.rename('a.txt', 'www/a.txt')")
+    assert board.files.keys() == {"www/a.txt", "www/b.txt"}  # LittleFS has this flaw
     comparisons = compare_projects([make_target(board)], {"b1": as_project({"main.py": b"# mine"})})
     assert comparisons["b1"].differences == []
 
@@ -138,9 +138,7 @@ def test_project_that_does_not_fit_leaves_the_flash_as_it_was(board):
 def test_board_whose_flash_the_application_has_filled_is_given_back(board):
     board.load_files(OWNER_FILES)
     assert install(board, {"main.py": b"pass"}).error is None
-    fill = (
-        "try:\n while 1:\n  with open('log.csv', 'ab') as file: file.write(bytes(4000))\nexcept OSError: 0"
-    )
+    fill = "try:\n while 1:\n  with open('log.csv', 'ab') as file: file.write(bytes(4000))\nexcept OSError: 0"
     exec_on_board(board.lab, fill)
     assert give_back(board).error is None
     files = board.files

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 PROGRAM_FILES_KEY = "program_files"  # board -> path -> digest, for the files that `program` had when the run began
-FOUND_ON_BOARDS_KEY = "program_on_boards"  # real board -> whether it held those: "same", "updated" or UNREAD
+FOUND_ON_BOARDS_KEY = "program_on_boards"  # real board -> whether it held those, such as "same" or UNREAD
 UNREAD = "unread"
 
 FilesByBoard = Mapping[str, Mapping[str, str]]

@@ -285,7 +285,7 @@ def _order_g(*numbers):
         port.release()
 """
 
-# After a power cut in a move between folders, LittleFS hides another file of the old folder, until any call that may
+# After a power cut in a move between folders, LittleFS hides the next file of the old folder, until any call that may
 # write completes the move. Removing a file that is not there is such a call.
 COMMAND_LOOP_CODE = r"""
 try:

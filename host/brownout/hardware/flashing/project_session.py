@@ -120,7 +120,6 @@ class ProjectSession(FlashSession):
         """For a board without one in its rig file. Returns False if the flasher does not know such boards."""
         self._enter_raw_prompt()
         platform = self.prompt.run_line(PLATFORM_LINE).decode(errors="replace")
-        self.prompt.exit_raw_repl()
         if platform == VIRTUAL_MODEL:
             model = load_board_model(VIRTUAL_MODEL)
         elif platform in CHIP_PLATFORMS:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from ...config.campaign.fault_spec import FaultSpec
 from ...config.campaign.file import Campaign
@@ -67,9 +68,10 @@ def without_virtual_keys(campaign: Campaign, notes: list[str]) -> Campaign:
     keys = list(explain_virtual_keys(under_test))
     if not keys:
         return campaign
+    unset_signs: dict[str, Any] = dict.fromkeys(key for key in keys if key in under_test.state_signs)
     under_test = replace(
         under_test,
-        **dict.fromkeys(key for key in keys if key in under_test.state_signs),
+        **unset_signs,
         observe={name: value for name, value in under_test.observe.items() if not value.needs_project},
         inputs=tuple(entry for entry in under_test.inputs if entry.pin is None),
         web_answer="",

@@ -79,7 +79,7 @@ def test_real_boards_need_consent_for_a_topic_and_have_no_pins(tmp_path):
     suggested = load_application("shop", under_test__suggested_topics=["shop/{board}/ask"])
     for campaign, message in (
         (suggested, "sends commands on shop/"),
-        (load_application("valves"), "a line or a topic"),
+        (load_application("valves"), "print it, and use `line"),
     ):
         with pytest.raises(UsageError, match=message):
             require_rig_support(plan(campaign, rig, 1), rig, trust_switches=False)

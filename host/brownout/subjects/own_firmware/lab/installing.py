@@ -42,6 +42,7 @@ class Found(StrEnum):
     """What a run has found on a board, for its manifest."""
 
     SAME = "same"
+    SAME_CODE = "same code"  # its owner has copied it there, perhaps with other data and libraries
     UPDATED = "updated"
     UNREAD = program_files.UNREAD  # it gives no MicroPython prompt, so it may run anything
 
@@ -166,7 +167,7 @@ class CampaignProjects:
     def install(self, names: Sequence[str]) -> list[FlashResult]:
         """Raises RigError, which names every board that could not be flashed."""
         for name in names:
-            self._roles[name].require_real_secrets()
+            self._roles[name].require_installable()
         self._require_connections(names)
         self._warn_of_other_broker(names)
         results = self._open_rig.install_projects(self._build_targets(names), self._projects, progress=self._progress)
@@ -202,11 +203,13 @@ class CampaignProjects:
             self._report_changed_files({name: one.left_changed for name, one in comparisons.items()})
         if stale:
             for name in differing:
-                self._roles[name].require_real_secrets()
+                self._roles[name].require_installable()
             options = {"is_for_run": True, "drops_data": drops_data, "rescue": rescue, "progress": self._progress}
             self._open_rig.install_projects(self._build_targets(stale), self._projects, **options)
 
-        found = dict.fromkeys(self._boards, Found.UNREAD) | dict.fromkeys(comparisons, Found.SAME)
+        found = dict.fromkeys(self._boards, Found.UNREAD)
+        for name, comparison in comparisons.items():
+            found[name] = Found.SAME_CODE if comparison.installer is Installer.OWNER else Found.SAME
         return RunStart(found | dict.fromkeys(differing, Found.UPDATED), stale)
 
     def _compare(self, rescue: Callable[[str], None]) -> dict[str, Comparison]:

@@ -66,12 +66,14 @@ def _spell_value(value: object, file_name: str) -> str:
     return text.replace("'", "\\'") if file_name.endswith(".py") else text
 
 
+def _fill_file(name: str, template: str, values: Mapping[str, Any]) -> bytes:
+    texts = {key: _spell_value(value, name) for key, value in values.items()}
+    return PLACEHOLDER.sub(lambda match: texts.get(match[1], match[0]), template).encode()
+
+
 def fill_files(templates: Mapping[str, str], connection: Connection) -> dict[str, bytes]:
     """Other braces stay as they are. The certificate is among the files if one of them asks for it."""
-    files = {}
-    for name, template in templates.items():
-        texts = {key: _spell_value(value, name) for key, value in connection.values.items()}
-        files[name] = PLACEHOLDER.sub(lambda match, texts=texts: texts.get(match[1], match[0]), template).encode()
+    files = {name: _fill_file(name, template, connection.values) for name, template in templates.items()}
     if "ca_file" in list_used_names(templates.values()):
         files[CA_FILE] = connection.authority
     return files

@@ -31,6 +31,7 @@ DOCUMENT_SUFFIXES = (
 MQTT_LIBRARY = re.compile(
     rb"^class MQTT(?:Client|_base)\b", re.MULTILINE
 )  # it can speak TLS, but only if it is told to
+MAX_FLASH_BYTES = 16 * 1024 * 1024
 TLS_WORD = re.compile(r"(?i)(?<![a-z])(?:u?ssl|tls)(?![a-z])")
 TEXT_STAND_IN = re.compile(rb"XX[a-z]{4}XX")
 
@@ -47,8 +48,9 @@ def _list_rig_paths(rig: Rig) -> list[Path]:
     paths = [source, *source.parent.glob(f"{source.stem}.*.json"), *source.parent.glob(f"{source.stem}.lock*")]
     paths += [Path(name) for spec in rig.gateways.values() for name in (spec.key, spec.known_hosts) if name]
     if isinstance(rig.place, BenchSpec) and rig.place.broker.ca:
-        paths += [Path(rig.place.broker.passwords), *Path(rig.place.broker.ca).parent.glob("*.pem")]
-        paths.append(Path(rig.place.broker.ca).parent)
+        folder = Path(rig.place.broker.ca).parent
+        paths += [folder, Path(rig.place.broker.passwords)]
+        paths += [path for pattern in ("ca.*", "server.*", "owner-*.sh") for path in folder.glob(pattern)]
     return [path.resolve() for path in paths]
 
 
@@ -59,7 +61,7 @@ class RealProject:
         self._program, self._under_test = program, under_test
         self._project: Project = load_project(Path(program), under_test.library, under_test.micropython)
         self._root = find_start(Path(program))[0].resolve()
-        self._rig_paths = [path for path in _list_rig_paths(rig) if path != self._root]
+        self._rig_paths = [path for path in _list_rig_paths(rig) if self._root in path.parents]
         self._trees = {name: parse_source(self._project.files[name]) for name in self._project.modules}
 
     @cached_property
@@ -74,14 +76,26 @@ class RealProject:
         return sorted(names)
 
     @cached_property
+    def _further_sizes(self) -> dict[str, int]:
+        source = self._project.source
+        return {
+            name: (self._root / name).stat().st_size
+            for name in self._project.left_out_files
+            if not name.lower().endswith(DOCUMENT_SUFFIXES) or posixpath.basename(name) in source
+        }
+
+    @property
+    def _is_too_large(self) -> bool:
+        return sum(self._further_sizes.values()) > MAX_FLASH_BYTES
+
+    @cached_property
     def files(self) -> dict[str, bytes]:
         files = dict(self._project.files)
         source = self._project.source
 
         # What the flash of a virtual board cannot hold may fit onto a real one.
-        for name in self._project.left_out_files:
-            if not name.lower().endswith(DOCUMENT_SUFFIXES) or posixpath.basename(name) in source:
-                files[name] = (self._root / name).read_bytes()
+        if not self._is_too_large:
+            files |= {name: (self._root / name).read_bytes() for name in self._further_sizes}
 
         def belongs_to_host(name: str) -> bool:
             """The folder of a project may also be the one from which Brownout is run."""
@@ -94,9 +108,14 @@ class RealProject:
 
     @cached_property
     def _texts(self) -> set[str]:
-        """Those that stand in its code."""
-        nodes = (node for tree in self._trees.values() for node in ast.walk(tree))
-        return {node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str)}
+        """Those that stand in its code, except for the names of files that it executes."""
+        nodes = [node for tree in self._trees.values() for node in ast.walk(tree)]
+        calls = (
+            node for node in nodes if isinstance(node, ast.Call) and ast.unparse(node.func) in ("exec", "execfile")
+        )
+        executed = {part for call in calls for part in ast.walk(call)}
+        constants = (node for node in nodes if isinstance(node, ast.Constant) and node not in executed)
+        return {node.value for node in constants if isinstance(node.value, str)}
 
     def mentions(self, text: str) -> bool:
         return any(text.encode() in data for data in self.files.values())
@@ -110,7 +129,11 @@ class RealProject:
                 texts.append(data.decode(errors="replace"))
         return any(map(TLS_WORD.search, texts))
 
-    def require_real_secrets(self) -> None:
+    def require_installable(self) -> None:
+        """Raises UsageError if no board may get this project."""
+        if self._is_too_large:
+            largest = max(self._further_sizes, key=self._further_sizes.__getitem__)
+            raise UsageError(f"{self._program} does not fit on any board; move files such as {largest} out of it")
         if names := [name for name in self._trees if TEXT_STAND_IN.search(self.files.get(name, b""))]:
             raise UsageError(
                 f"{self._program} is a run's copy of a project, with stand-ins for the secrets in {names[0]}; for real"
