@@ -17,7 +17,7 @@ from terminal_screen import closing_lines, run_on_terminal
 
 HERE = Path(__file__).parent
 TUTORIALS = HERE.parents[1] / "docs" / "tutorials"
-COLUMNS, LINES = 100, 24
+COLUMNS, LINES, MAX_PASS_LINES = 100, 24, 15
 # What depends on the date or on the machine's speed, and what the files have in its place.
 VARYING_TEXTS = {
     r"\d{8}T\d{6}Z": "20270101T120000Z",
@@ -80,6 +80,7 @@ ON_SIM = "--rig sim --seed 1"
 # The name of a screen -> what prepares its folder, its command, and its exit code.
 SCREENS = {
     "replicas-pass": (Path.touch, f"run demo {ON_SIM}", 0),
+    "soak-passes": (Path.touch, f"run soak {ON_SIM} --for 3m", 0),
     "protocol-passes": (write_protocol, f"run tally/tally.toml {ON_SIM}", 0),
     "protocol-fails": (partial(write_protocol, has_bug=True), f"run tally/tally.toml {ON_SIM}", 1),
     "program-passes": (write_program, f"run mine/mine.toml {ON_SIM}", 0),
@@ -96,7 +97,7 @@ SCREENS = {
     "new-outage": (write_project, "new outage --program lamp --boards 2", 0),
 }
 # These take from 20 to 50 CPU seconds. In CI, test_firmware_tutorial.py simulates the same lamps and sensor.
-LONG_SCREENS = ("lamps-pass", "lamps-fail", "sensor-fails", "shrink")
+LONG_SCREENS = ("lamps-pass", "lamps-fail", "sensor-fails", "shrink", "soak-passes")
 
 
 @pytest.mark.rest
@@ -118,6 +119,7 @@ def test_last_screen(name, tmp_path, request):
     assert exit_code == expected_code, text
     assert max(map(len, lines)) <= COLUMNS, text
     assert len(lines) < LINES or "these steps alone" in text, text  # a shrunk story is told whole
+    assert len(lines) <= MAX_PASS_LINES or not name.endswith(("-pass", "-passes")) or "explore" in name, text
     expected_text = golden_file.read_text(encoding="utf-8")
     # The times of a MicroPython project move with each change to a stand-in, so only the words around them count.
     if "outage" in command:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import pairwise
 from math import inf
 
+from brownout.measuring.metrics.fault_summary import list_own_faults
 from brownout.measuring.metrics.figures import measure_run
 
 WRITES = ("put", "cas", "add")
@@ -45,7 +46,7 @@ def assert_downtimes_are_counted(history, names=WRITES):
     is_weak = history.plan["workload"].get("consistency") in ("eventual", "sequential")
     statuses = ("ok",) if is_weak else ("ok", "mismatch")
     rows = []
-    for row in measure_run(history).fault_rows():
+    for row in list_own_faults(measure_run(history).fault_rows()):
         at_ns = {str(record.stage): record.at_ns for record in history.faults if record.id == row["fault"]}
         # The fault began between its first two records, and had ended by its last.
         at_most_ms, _ = count_gaps_ms(history, requests, statuses, at_ns["planned"], at_ns["healed"])

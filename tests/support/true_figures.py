@@ -14,7 +14,6 @@ MS = 1_000_000
 TOGETHER = 50 * MS
 JOIN_LIMIT = 15_000 * MS
 CLOCK_ERROR = 5 * MS
-LEAST_SHARE_OF_BOUND = 0.95
 NOTHING = (0, 0)
 REFUSALS = ("busy", "refused", "stale", "unsent")
 
@@ -39,9 +38,7 @@ class Downtime(NamedTuple):
     def admits(self, reported, tolerance_ms):
         reported = reported if isinstance(reported, dict) else {"ms": reported or 0.0}
         is_covered = self.waited_ms <= reported["ms"] + reported.get("error_ms", math.inf) + tolerance_ms
-        # A lower bound leaves out the time that a request usually takes, which is long if messages are delayed.
-        low_ms = self.low_ms * (LEAST_SHARE_OF_BOUND if reported.get("more_than") else 1)
-        return is_covered and low_ms - tolerance_ms <= reported["ms"] <= self.high_ms + tolerance_ms
+        return is_covered and self.low_ms - tolerance_ms <= reported["ms"] <= self.high_ms + tolerance_ms
 
 
 class Moment(NamedTuple):

@@ -116,6 +116,8 @@ class WitnessedRun:
         clients = ClientTruth(self.history)
         comparisons = []
         for row in figures.fault_rows(["during"]):
+            if row.get("is_further") and not row["is_quiet"]:
+                continue  # writes go on during its catch-up
             begin_ns, end_ns, joined_ns = self.date_fault(records[row["fault"]], row["kind"] in link_kinds)
             for state, stated in row["catch_up"].items():
                 comparisons.append(Comparison("catch-up", row["kind"], self.catch_up_ms(state, joined_ns), stated))

@@ -47,8 +47,9 @@ KEEP_PRINTED_STATE = """addEventListener('beforeprint', () => {
     const canvas = document.querySelector('#diagram canvas');
     const pixels = canvas?.getContext('2d').getImageData(0, 0, 40, canvas.height).data ?? [];
     window.printed = {
-        cells: [...document.querySelectorAll('td, th')].filter((cell) => cell.getClientRects().length || cell.closest(
-            'details:not([open])')).map((cell) => cell.innerText || cell.textContent),
+        cells: [...document.querySelectorAll('td, th')].filter((cell) => cell.getClientRects().length)
+            .map((cell) => cell.innerText || cell.textContent),
+        folded_count: document.querySelectorAll('details:not([open])').length,
         ink: getComputedStyle(document.body).color,
         has_dark_labels: pixels.some((value, index) => index % 4 === 0 && value < 100 && pixels[index + 3] > 200),
     };
@@ -156,10 +157,12 @@ def test_page_has_no_dead_link_error_or_overflow(browser, samples, server, name)
 
 
 def assert_page_prints_whole(browser, url, paper, pdf):
-    """Prints the page as it opens, in the dark theme."""
+    """Prints the page unfolded, in the dark theme."""
     browser.open("about:blank")
     browser.open(url)
     browser.wait_until("!document.querySelector('#diagram:not([data-ready]), [data-address]:not([data-ready])')")
+    browser.evaluate("document.querySelectorAll('details').forEach((part) => { part.open = true; })")
+    browser.evaluate(NEXT_FRAMES)
     browser.evaluate("if (document.documentElement.dataset.theme !== 'dark') document.querySelector('#theme').click()")
     browser.evaluate(KEEP_PRINTED_STATE)
     on_screen = browser.evaluate(SCREEN_STATE)
@@ -176,6 +179,14 @@ def assert_page_prints_whole(browser, url, paper, pdf):
     if browser.evaluate("Boolean(document.querySelector('#diagram'))"):
         before_its_table = text.partition("eventsinviewasatable")[0][-150:]
         assert printed["has_dark_labels"] and re.search(r"b1b2b3.*\ds?$", before_its_table), url  # lanes and ticks
+
+
+def test_folded_sections_are_not_printed(browser, samples, tmp_path):
+    browser.open(report_uri(samples.short))
+    folded_count = browser.evaluate("document.querySelectorAll('details:not([open])').length")
+    browser.evaluate(KEEP_PRINTED_STATE)
+    browser.save_pdf(tmp_path / "folded.pdf", PAPERS["A4"])
+    assert browser.evaluate("printed.folded_count") == folded_count > 0
 
 
 def squeeze(text):

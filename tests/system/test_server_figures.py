@@ -12,6 +12,7 @@ from brownout.cli.benchmarks.workbench import Workbench
 from brownout.contracts import quiet
 from brownout.history.folder import load_history
 from brownout.history.runs import list_run_folders
+from brownout.measuring.metrics.fault_summary import list_own_faults
 from brownout.subjects.servers.scaffold import create_starter_server
 from counted_downtime import assert_downtimes_are_counted
 from server_runs import format_small_campaign, read_verdict, run_campaign
@@ -62,7 +63,7 @@ def test_etcd_is_valid_under_faults_at_its_leader_and_its_log_confirms_the_figur
     history = load_history(folder)
     assert_downtimes_are_counted(history)
     logs = {board: read_etcd_log(folder, board, history.manifest) for board in ("b1", "b2", "b3")}
-    for row in document["metrics"]["faults"]:
+    for row in list_own_faults(document["metrics"]["faults"]):
         records = {str(record.stage): record for record in history.faults if record.id == row["fault"]}
         (leader,), applied_ns = records["applied"].boards, records["applied"].at_ns
         others_log = [entry for board, log in logs.items() if board != leader for entry in log]

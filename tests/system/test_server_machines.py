@@ -156,8 +156,8 @@ def test_keepalived_has_two_masters_in_a_split(tmp_path):
     logs = run_behind_script(tmp_path, KEEPALIVED, faults=[split], duration_s=7)
     states = {board: re.findall(r"Entering (BACKUP|MASTER) STATE", log) for board, log in logs.items()}
     assert (states["b1"], states["b3"]) == (["BACKUP", "MASTER"], ["BACKUP"])
-    # The further round's split may be too short for b2 to take over again.
-    assert states["b2"] in (["BACKUP", *["MASTER", "BACKUP"] * count] for count in (1, 2))
+    # The further round's split may be too short for b2 to take over again, and may come at its full length too.
+    assert states["b2"] in (["BACKUP", *["MASTER", "BACKUP"] * count] for count in (1, 2, 3))
 
 
 @pytest.mark.long

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from brownout.labs.lab import wait_until
+from brownout.measuring.metrics.fault_summary import list_own_faults
 from brownout.subjects.servers.scaffold import create_starter_server
 from campaign_process import CampaignProcess
 from cli_runner import run_brownout
@@ -73,7 +74,7 @@ def test_etcd_is_valid_on_virtual_boards_without_root(home):
     folder, document, checks = read_verdict(home)
     assert checks["faults"]["detail"].startswith("3 faults applied, proven and healed")
     assert all(checks[name]["tested"] for name in ("linearizability", "durability", "final_values"))
-    for row in document["metrics"]["faults"]:
+    for row in list_own_faults(document["metrics"]["faults"]):
         assert row["catch_up"]["store"] and row["during"]["outage"]["log"]["ms"]
     report = (folder / "report.html").read_text()
     assert "Durability under cuts was not tested" in result.stdout and "only root may mount a disk" in report

@@ -7,26 +7,35 @@ Scripts read the output of a pipe or of --plain, so there each check keeps a lin
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ..history.search_record import SEARCH_CHECK
 from ..history.verdict import LEFT_STEPS_KEY, CheckDocument, VerdictDocument
 from ..util.plurals import format_count, join_names
-from .printing import align_columns, rich_console, styled_text
+from .printing import rich_console, styled_text
 from .runs import VERDICT_COLOURS
-from .screen import LABEL_WIDTH, SCREEN_LINES, Layout, Line, create_layout, is_screen_folded, print_lines
+from .screen import (
+    LABEL_WIDTH,
+    SCREEN_LINES,
+    Layout,
+    Line,
+    create_layout,
+    is_screen_folded,
+    print_lines,
+    wants_all_checks,
+)
 
 if TYPE_CHECKING:
     from ..output.story import Story
+    from ..output.story.clock import RunClock
     from ..output.story.steps import Step
 
 MAX_HEADLINE_LINES, MAX_STEP_LINES, MAX_OMISSION_LINES = 5, 3, 2
 MAX_FULL_STEPS = 2  # so many of the traced steps before the offence are never cut to one line
 MAX_EVIDENCE_LINES = 5  # of a check that is listed in full; the report has all of them
-MAX_FAULTS_SHOWN = 10
-MAX_FOLDED_KINDS_SHOWN = 5
+MAX_PASS_LINES = 15  # of a valid run in a terminal, unless its table alone needs more
 MAX_ANOMALIES_SHOWN = 5
 MAX_UNKNOWNS_SHOWN = 3
 MAX_IDLE_CHECKS_NAMED = 4
@@ -36,6 +45,7 @@ OFFENCE_MARK = ">"
 def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: Sequence[str] = ()) -> None:
     """folder: the run's, for the faults of its story and for the commands. notes: lines that follow the verdict."""
     from ..output.story import read_story
+    from .closing_figures import FULL, PLAIN, describe_figures
 
     layout, story = create_layout(), read_story(document, folder)
     notes = [*document.get("notes", ()), *notes]
@@ -50,9 +60,20 @@ def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: 
     if story is not None:
         print_lines(_tell_story(story, layout, SCREEN_LINES - len(ending)))
     _print_each_check(document, story)
-    print_lines(_describe_figures(document, layout, is_folded=False))
+    print_lines(describe_figures(document, layout, _read_clock(folder), FULL if wants_all_checks() else PLAIN))
     _print_outage_results(document)
     print_lines(ending)
+
+
+def _read_clock(folder: Path | None) -> RunClock:
+    """The one by which the run's report names moments."""
+    from ..history.documents import read_manifest, read_plan
+    from ..history.integrity import PLAN
+    from ..output.story.clock import RunClock
+
+    if folder is None or not (folder / PLAN).exists():
+        return RunClock()
+    return RunClock.for_run(read_manifest(folder), read_plan(folder))
 
 
 def _fold_screen(
@@ -60,6 +81,7 @@ def _fold_screen(
 ) -> list[Line]:
     """What happened, why, and what to do next."""
     from ..output.story.commands import move_remedy_to_advice
+    from .closing_figures import FOLDED, describe_figures
     from .outage_summary import find_told_row, summarise_outages
 
     rows = document.get("outages", [])
@@ -82,7 +104,7 @@ def _fold_screen(
     if document["verdict"] == "valid":
         if rows:  # they give the time to recover, with the time to connect, which that check's own metric leaves out
             document = document | {"checks": [check for check in document["checks"] if check["name"] != "comes back"]}
-        return _describe_figures(document, layout, is_folded=True) + ending
+        return describe_figures(document, layout, _read_clock(folder), FOLDED, MAX_PASS_LINES - len(ending)) + ending
     return _explain_unknown(document, layout) + ending
 
 
@@ -202,42 +224,78 @@ def _fold_checks(document: VerdictDocument, story: Story | None, layout: Layout)
 
 
 def _describe_verdict(document: VerdictDocument, story: Story | None, layout: Layout, is_folded: bool) -> list[Line]:
+    """The verdict, and what qualifies it."""
     from ..output.report.mishaps import describe_judged_share
     from ..output.story.commands import suggest_remedy
 
-    verdict = document["verdict"]
-    seed_text = f" (campaign {document['campaign']}, seed {document['seed']})" if "campaign" in document else ""
-    seed_text += f" with MicroPython {document['micropython']}" if "micropython" in document else ""
-    lines = layout.wrap("", verdict.upper() + seed_text, f"bold {VERDICT_COLOURS[verdict]}")
-    for check in document["checks"] if verdict == "valid" and is_folded else ():
-        if check["name"] == SEARCH_CHECK:
-            lines += layout.label(SEARCH_CHECK, check["detail"], "" if check["tested"] else "yellow")
-        if check.get("metrics", {}).get("unmet_waits"):  # it has passed without reaching what the script aims at
-            lines += layout.label(check["name"], check["detail"], "yellow", MAX_STEP_LINES)
-    for check in document["checks"] if verdict != "unknown" else ():
-        if left := check.get("metrics", {}).get(LEFT_STEPS_KEY):
-            lines += layout.label("steps", left["detail"], "yellow")
-            lines += layout.label("to do", left["remedy"]) if verdict == "valid" else []
-    lines += _describe_costs(document, layout)
+    lines = _state_verdict(document, layout)
+    if is_folded and document["verdict"] == "valid":
+        lines += _qualify_pass(document["checks"], layout)
+    lines += _describe_left_steps(document, layout)
+    lines += _describe_costs(document, layout, is_folded)
     if judged_text := describe_judged_share(document):
         lines += layout.label("judged", judged_text, max_lines=2 if is_folded else None)
-    if (first := document.get("first")) and not is_folded:
-        when = "" if story is not None and story.knows_needed_faults else f", {first['when']}"
-        time_text = "" if first["at_s"] is None else f" at {first['at_s']:.3f} s{when}"
-        lines += layout.label("first", f"{first['check']}{time_text}")  # the story above says what happened
-    if verdict == "unknown" and (unknown := _list_unknown_checks(document)):
+    if not is_folded:
+        lines += _name_first_violation(document, story, layout)
+    if document["verdict"] == "unknown" and (unknown := _list_unknown_checks(document)):
         lines += layout.label("to do", suggest_remedy(unknown[0]))
     return lines
 
 
-def _describe_costs(document: VerdictDocument, layout: Layout) -> list[Line]:
-    """What has got worse during the run, and what the boards have spent."""
+def _state_verdict(document: VerdictDocument, layout: Layout) -> list[Line]:
+    text = document["verdict"].upper()
+    if "campaign" in document:
+        text += f" (campaign {document['campaign']}, seed {document['seed']})"
+    if "micropython" in document:
+        text += f" with MicroPython {document['micropython']}"
+    return layout.wrap("", text, f"bold {VERDICT_COLOURS[document['verdict']]}")
+
+
+def _qualify_pass(checks: Sequence[CheckDocument], layout: Layout) -> list[Line]:
+    """How far the search went, and which checks have passed without reaching what the script aims at."""
+    lines: list[Line] = []
+    for check in checks:
+        if check["name"] == SEARCH_CHECK:
+            lines += layout.label(SEARCH_CHECK, check["detail"], "" if check["tested"] else "yellow")
+        if check.get("metrics", {}).get("unmet_waits"):
+            lines += layout.label(check["name"], check["detail"], "yellow", MAX_STEP_LINES)
+    return lines
+
+
+def _describe_left_steps(document: VerdictDocument, layout: Layout) -> list[Line]:
+    """The steps that the boards did not follow. An unknown verdict has them as its reason."""
+    if document["verdict"] == "unknown":
+        return []
+    lines: list[Line] = []
+    for check in document["checks"]:
+        if left := check.get("metrics", {}).get(LEFT_STEPS_KEY):
+            lines += layout.label("steps", left["detail"], "yellow")
+            if document["verdict"] == "valid":
+                lines += layout.label("to do", left["remedy"])
+    return lines
+
+
+def _name_first_violation(document: VerdictDocument, story: Story | None, layout: Layout) -> list[Line]:
+    """The story above says what happened. What the search has found did not happen in this run, and has no time."""
+    first = document.get("first")
+    if not first or first["check"] == SEARCH_CHECK:
+        return []
+    text = first["check"]
+    if first["at_s"] is not None:
+        text += f" at {first['at_s']:.3f} s"
+        if story is None or not story.knows_needed_faults:
+            text += f", {first['when']}"
+    return layout.label("first", text)
+
+
+def _describe_costs(document: VerdictDocument, layout: Layout, is_folded: bool) -> list[Line]:
+    """What has got worse during the run and, unless the screen is folded, what the boards have spent."""
     from ..output.report.cost_text import describe_degradations, describe_spending
 
     lines: list[Line] = []
     for remark in describe_degradations(document):
         lines += layout.label("observed", remark, "yellow")
-    if spent_text := describe_spending(document.get("metrics", {}).get("costs")):
+    if not is_folded and (spent_text := describe_spending(document.get("metrics", {}).get("costs"))):
         lines += layout.label("spent", spent_text)
     return lines
 
@@ -259,110 +317,7 @@ def _list_next_steps(folder: Path, story: Story | None, layout: Layout) -> list[
     return lines
 
 
-# Figures, and the full list of checks.
-
-
-def _describe_figures(document: VerdictDocument, layout: Layout, is_folded: bool) -> list[Line]:
-    """The main metrics: a line for the whole run, one for each fault, and what their names and marks mean."""
-    from ..output.report import convergence, incidents, outage_text, recovery_text
-
-    metrics = document.get("metrics", {})
-    lines = _describe_own_metrics(document["checks"], layout)
-    lines += _describe_node_metrics(metrics["nodes"], layout) if metrics.get("nodes") else []
-    if times := incidents.list_headline_times(document["checks"]):
-        lines += layout.wrap("times      ", ", ".join(f"{label} {text}" for label, text in times))
-    if "faults" not in metrics or ("provisions" in document and not times):
-        return lines
-    if summary := convergence.describe_convergence(metrics["overall"], with_divergence=not is_folded):
-        lines += layout.wrap("spread     ", summary)
-    if kinds_text := convergence.describe_kind_spreads(metrics):
-        lines += layout.wrap(" " * 11, kinds_text)
-    if outages_text := outage_text.describe_outages_without_fault(metrics):
-        lines += layout.wrap("downtime   ", outages_text, "yellow")
-    if convergence.has_many_faults(metrics["faults"]):
-        lines += _summarise_faults(metrics["faults"], layout, has_room=not is_folded)
-    else:
-        lines += _tabulate_faults(metrics["faults"], layout, with_details=not is_folded)
-    if reason := recovery_text.explain_untested_recovery(metrics["faults"]):
-        lines += layout.wrap("recovery   ", f"not measured: {reason}", "yellow")
-    texts = [text for text, _style in lines]
-    for note in filter(None, [*convergence.explain_cells(texts), convergence.explain_marks(texts)]):
-        lines += layout.wrap("", note, "dim")
-    return lines
-
-
-def _tabulate_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, with_details: bool) -> list[Line]:
-    """A row for each fault, or for the slowest of many. The details get a second table, so that neither is too wide."""
-    from ..output.report import convergence
-
-    lines: list[Line] = []
-    details = [convergence.DETAIL_COLUMNS] if with_details else []
-    for columns in (convergence.MAIN_COLUMNS, *details):
-        header, rows = convergence.fault_table(faults, columns)
-        shown_rows = rows[:MAX_FAULTS_SHOWN] if convergence.has_many_faults(faults) else rows
-        header, rows = convergence.drop_gaps_between_requests(convergence.Table(header, shown_rows))
-        lines += [(line, "") for line in _fit_table([header, *rows], layout.width)] if rows else ()
-    return lines
-
-
-def _summarise_faults(faults: Sequence[Mapping[str, Any]], layout: Layout, has_room: bool) -> list[Line]:
-    """The medians of each kind of fault, the slowest case and the remarks; if there is room, the slowest faults too."""
-    from ..measuring.metrics.fault_summary import list_slowest
-    from ..output.report import convergence, recovery_text, remarks
-
-    header, rows = convergence.drop_gaps_between_requests(recovery_text.median_table(faults))
-    shown_rows = rows if has_room else rows[:MAX_FOLDED_KINDS_SHOWN]
-    lines = [(line, "") for line in _fit_table([header, *shown_rows], layout.width)] if rows else []
-    for row in list_slowest(faults)[:1]:
-        lines += layout.wrap("slowest    ", recovery_text.describe_case(row, "{:.0f} s".format))
-    for remark in remarks.list_remarks(faults, "{:.0f} s".format):
-        lines += layout.wrap("observed   ", remark, "yellow")
-    if has_room and (slowest_lines := _tabulate_faults(faults, layout, with_details=True)):
-        lines += slowest_lines
-        omitted_text = format_count(len(faults) - MAX_FAULTS_SHOWN, "more is", "more are")
-        lines += layout.wrap("", f"these are the slowest faults; {omitted_text} in faults.csv, beside the report")
-    elif len(shown_rows) < len(rows):
-        lines += layout.wrap("", f"the report has {format_count(len(rows) - len(shown_rows), 'more kind')} of fault")
-    return lines
-
-
-def _fit_table(rows: Sequence[Sequence[str]], width: int | None) -> list[str]:
-    """Leaves out the last columns until the table fits; the report has them all.
-
-    Those of the parts of a user's protocol go into a further table.
-    """
-    from ..measuring.metrics.fault_summary import is_part_figure
-
-    header, count = rows[0], len(rows[0])
-    while width is not None and count > 2 and max(map(len, align_columns([row[:count] for row in rows]))) > width:
-        count -= 1
-    lines = align_columns([row[:count] for row in rows])
-    if places := [place for place in range(count, len(header)) if is_part_figure(header[place])]:
-        lines += _fit_table([[row[0], *(row[place] for place in places)] for row in rows], width)
-    return lines
-
-
-def _describe_own_metrics(checks: Sequence[CheckDocument], layout: Layout) -> list[Line]:
-    """What the campaign's own check has measured: `consensus 3.25 s, hops 2 (median)`."""
-    from ..output.report.convergence import format_number
-
-    texts = []
-    for name, measure in (entry for check in checks for entry in check.get("measures", {}).items()):
-        remark = "(last)" if "points" in measure else "(median)" if "quantiles" in measure else ""
-        texts.append(" ".join(filter(None, [name, format_number(measure["value"], 3), measure.get("unit"), remark])))
-    return layout.wrap("measured   ", ", ".join(texts), max_lines=MAX_STEP_LINES) if texts else []
-
-
-def _describe_node_metrics(metrics: Mapping[str, Any], layout: Layout) -> list[Line]:
-    """The metrics by which Maelstrom nodes are compared."""
-    per_operation = metrics["messages_per_operation"]
-    lines = layout.wrap("messages   ", f"{per_operation:g} per operation, between nodes and with services")
-    if (latency := metrics.get("stable_latency_ms", {})).get("count"):
-        text = f"median {latency['p50']:.0f} ms, maximum {latency['max']:.0f} ms until all nodes have a value"
-        lines += layout.wrap("latency    ", text)
-        if metrics["starved"]:
-            lines += layout.wrap(" " * 11, "nodes had to wait for a processor, so both metrics may be too high")
-    return lines
+# The full list of checks.
 
 
 def _print_outage_results(document: VerdictDocument) -> None:

@@ -98,7 +98,7 @@ all_checks_option = click.option(
     is_flag=True,
     expose_value=False,
     callback=_store_all_checks_flag,
-    help="After a run, list every check and anomaly. Otherwise a terminal shows only the reason for the verdict.",
+    help="After a run, list every check and anomaly, and the parts of each recovery with a legend.",
 )
 
 

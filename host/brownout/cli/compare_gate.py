@@ -6,6 +6,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from ..history.failed_test import TEST_FAILED
 from ..measuring.comparing import limits
 from ..measuring.comparing.findings import list_undecided
 from ..measuring.comparing.run_setups import select_unlike
@@ -40,6 +41,8 @@ def judge_comparison(document: Mapping[str, Any]) -> GateResult:
     limit_text = f"{document['limit_percent']:g} %"
     if failing_groups := _find_groups_with_more(document, "invalid"):
         exit_code, line = 1, f"REGRESSION: a larger share of the runs is invalid in {', '.join(failing_groups)}"
+    elif failing_groups := _find_groups_with_more(document, TEST_FAILED):
+        exit_code, line = 1, f"REGRESSION: a larger share of the tests has failed in {', '.join(failing_groups)}"
     elif regressions:
         exit_code, line = 1, f"REGRESSION above {limit_text}: {name_families(document, regressions)}"
         if list_undecided(document["metrics"], bool(document["differences"])):
@@ -84,7 +87,8 @@ def _explain_verdicts(document: Mapping[str, Any]) -> str | None:
         for group, counts in document["verdicts"].items():
             other_verdicts = [verdict for verdict in counts if verdict != "valid"]
             if other_verdicts:
-                state = "has no verdict" if other_verdicts[0] == "none" else f"is {other_verdicts[0]}"
+                states = {"none": "has no verdict", TEST_FAILED: "belongs to a failed test"}
+                state = states.get(other_verdicts[0], f"is {other_verdicts[0]}")
                 return f"a run of {group} {state}, and so few runs pass only if all are valid"
     unjudged_groups = _find_groups_with_more(document, "unknown")
     if unjudged_groups:

@@ -47,6 +47,7 @@ class NewsPrinter:
                 self._notify(news, run, "invalid", found)
         elif news["type"] == "fault":
             label = f"{news['fault']} {news['kind']} {news['boards']}"
+            label += " (further round)" if news.get("is_further") else ""
             parts = f"{label:{LABEL_WIDTH}}", describe_headline_figures(news), self._describe_status(news, run)
             text = "   ".join(filter(None, parts))
         elif news["type"] == "decay":

@@ -59,9 +59,9 @@ def runs(
 
     FOLDER is `runs` by default. Commands that take a RUN use the newest run in `runs` if you name none.
     """
-    from ..history.runs import summarize_campaigns, summarize_runs, summarize_searches
+    from ..history.runs import has_outcome, summarize_campaigns, summarize_runs, summarize_searches
 
-    filters = {"campaign": campaign, "firmware": firmware, "verdict": verdict}
+    filters = {"campaign": campaign, "firmware": firmware}
     earliest_start = ""
     if since is not None:
         earliest_start = (datetime.now(UTC) - timedelta(hours=since)).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -72,6 +72,7 @@ def runs(
         all_runs = sorted(all_runs + searches, key=lambda row: str(row["started"] or ""), reverse=True)
     recent_runs = [row for row in all_runs if str(row["started"] or "") >= earliest_start]
     matching_runs = [row for row in recent_runs if all(str(row[key]) == value for key, value in active_filters.items())]
+    matching_runs = [row for row in matching_runs if verdict is None or has_outcome(row, verdict)]
     if by_campaign:
         campaign_stats = summarize_campaigns(matching_runs)
         print_result(as_json, campaign_stats, lambda: _print_campaign_stats(campaign_stats))
@@ -91,16 +92,19 @@ def runs(
 
 def print_run_rows(rows: Sequence[Mapping[str, Any]]) -> None:
     """Prints one aligned line per run, with its first finding below it."""
+    from ..history.runs import name_outcome
+
     cell_rows = [
         ["" if row[name] is None else str(row[name]) for name in ("campaign", "seed", "firmware", "rig")]
         for row in rows
     ]
+    outcome_width = max([8, *(len(name_outcome(row)) for row in rows)])
     for row, cells in zip(rows, pad_columns(cell_rows), strict=True):
         columns = "  ".join(cells)
+        colour = VERDICT_COLOURS.get("failed" if row.get("failed_test") else row["verdict"], "")
         rich_console().print(
-            styled_text(f"{row['verdict']:8}", VERDICT_COLOURS.get(row["verdict"], "")),
+            styled_text(f"{name_outcome(row):{outcome_width}}", colour),
             f"{columns}  {_format_start_time(row['started'])}",
-            *([styled_text(" test failed", VERDICT_COLOURS["failed"])] if row.get("failed_test") else []),
         )
         if row.get("failed_test"):
             rich_console().print(styled_text(f"         {_shorten(row['failed_test'])}", VERDICT_COLOURS["failed"]))

@@ -6,9 +6,9 @@ closing examination.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import cached_property, partial
+from functools import cached_property
 from itertools import islice
 from typing import Any
 
@@ -63,6 +63,7 @@ from .load.wire import WireFormat
 from .quiet.agreement import Agreement, ReportedAgreement
 from .quiet.further_round import run_further_round
 from .quiet.heals import HealWatch
+from .quiet.service_watch import ServiceWatch
 from .replica_testbed import ReplicaTestbed
 from .resumption import Resumption
 from .ruled_session import RuledSession
@@ -75,6 +76,7 @@ from .survivors import LOST_BOARDS_KEY, NO_QUORUM_KEY, doubt_lost_answers, find_
 RECALL_BATCH_SIZE = 1000
 EXAMINING = "final reads"  # the phase that `progress` is told of
 FURTHER_ROUND = "further round"
+LAST_FAULT_PART_S = 5.0
 FURTHER_LOAD_LENGTHS = 6  # a heal of that round and the end of the run take about so many times as long as its fault
 FINAL_READ_INTERVAL_S = 0.5  # the pause between two rounds of final reads
 
@@ -126,6 +128,7 @@ class RunSession(RuledSession):
         self._has_converged = False  # by the boards' own digests
         self._survivors = tuple(board.name for board in plan.boards)  # the boards that no fault has taken for good
         self._heal_watch: HealWatch | None = None
+        self._service_watch: ServiceWatch  # comes with that
         self.answers = AnswerLog()
         self._first_sizes: dict[str, BoardSizes] = {}  # before the campaign; only if the run is to watch for leaks
         self.prepare_closing()
@@ -348,6 +351,7 @@ class RunSession(RuledSession):
             )
             for heal in quiet_heals:
                 self._heal_watch.expect(heal, is_quiet=True)
+            self._service_watch = ServiceWatch(workload.loop, injector, self.plan.checks["progress_within_s"])
         return injector
 
     def run_further_round(self, injector: FaultInjector) -> None:
@@ -371,19 +375,35 @@ class RunSession(RuledSession):
         self.outlast_mishaps(self._waits.wait_for_each_operation)
         if self.workload.unserved.dead_names or not self.outlast_mishaps(self._waits.wait_for_busy_boards):
             return
-        wait_for_boards = partial(self._wait_for_boards, injector)
-        run_further_round(self._iter_affordable(heals), injector, heal_watch, wait_for_boards)
+
+        def wait_for_boards(fault_end_s: float) -> None:
+            # The next wait allows only for the end of a fault, so the most of a long one has to pass before it.
+            clock = injector.campaign_clock
+            self._wait_while(lambda: clock.elapsed_s() < fault_end_s - LAST_FAULT_PART_S and not injector.join(0))
+            self._wait_for_boards(injector)
+            self._service_watch.wait_for_service(self._wait_while)
+
+        needed_heals = self._iter_needed(heals, begun_ids)
+        run_further_round(self._iter_affordable(needed_heals), injector, heal_watch, wait_for_boards)
         self.progress(FURTHER_ROUND, len(heals), len(heals))
 
-    def _iter_affordable(self, heals: Sequence[FurtherHeal]) -> Iterator[FurtherHeal]:
+    def _iter_needed(self, short_heals: Sequence[FurtherHeal], begun_ids: Container[str]) -> Iterator[FurtherHeal]:
+        """Only when the short heals are over is it known which downtimes need a fault of the full length."""
+        for index, heal in enumerate(short_heals):
+            self.progress(FURTHER_ROUND, index, len(short_heals))
+            yield heal
+        for heal in self.plan.full_length_heals:
+            if heal.faults[0].id not in begun_ids and self._service_watch.is_downtime_open(heal.faults[0]):
+                yield heal
+
+    def _iter_affordable(self, heals: Iterable[FurtherHeal]) -> Iterator[FurtherHeal]:
         """The campaign has not asked for these faults, so a budget of power cuts leaves one out, and refuses no run.
 
         Nor has it asked for their load, so the round ends before that can fill a journal.
         """
-        for index, heal in enumerate(heals):
+        for heal in heals:
             if not self._waits.has_journal_room_for(FURTHER_LOAD_LENGTHS * max(1.0, heal.faults[0].for_s)):
                 return
-            self.progress(FURTHER_ROUND, index, len(heals))
             testbed = self.testbed
             if self.rig.safety is None or not isinstance(testbed, WearingBoards) or testbed.can_afford(heal.faults):
                 yield heal

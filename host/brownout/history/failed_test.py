@@ -11,6 +11,7 @@ from ..util.atomic_write import write_text
 from .stand_ins import StandIns
 
 FAILED_TEST = "failed_test.json"
+TEST_FAILED = "test failed"  # stands in place of the verdict wherever such a run is named
 
 
 @dataclass(frozen=True)

@@ -16,7 +16,7 @@ from typing import Any
 from ..errors import UsageError
 from ..subject_table import find_subject
 from .documents import NewerFormatError, find_format_refusal, read_manifest, read_verdict
-from .failed_test import read_failed_test
+from .failed_test import TEST_FAILED, read_failed_test
 from .folder import MANIFEST, PLAN, REPORT, VERDICT
 from .in_progress import is_run_in_progress
 from .integrity import read_json_object
@@ -161,20 +161,34 @@ def _well_formed_checks(verdict: Mapping[str, Any]) -> list[dict[str, Any]]:
     return [check for check in entries if isinstance(check, dict) and "name" in check]
 
 
+def name_outcome(summary: Mapping[str, Any]) -> str:
+    """A run's verdict, unless the test that made it has failed. summary: its row."""
+    return TEST_FAILED if summary.get("failed_test") else str(summary["verdict"])
+
+
+def has_outcome(summary: Mapping[str, Any], outcome: str) -> bool:
+    """For filters. A run whose test has failed is never valid, and is found among the invalid ones too."""
+    if not summary.get("failed_test"):
+        return bool(summary["verdict"] == outcome)
+    return outcome in (TEST_FAILED, "invalid") or (outcome == summary["verdict"] != "valid")
+
+
 def summarize_campaigns(summaries: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """Returns a row for each campaign and firmware: how many runs are invalid, since when, and which seeds are flaky.
 
     summaries: rows, newest first. In the result, `since` is the start of the first invalid run after the last valid
-    one.
+    one. A run whose test has failed counts as invalid.
     """
     groups: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
     for summary in summaries:
-        if summary["verdict"] in ("valid", "invalid", "unknown"):
+        if name_outcome(summary) in ("valid", "invalid", "unknown", TEST_FAILED):
             groups.setdefault((str(summary["campaign"]), summary["firmware"]), []).append(summary)
     return [_summarize_campaign(campaign, firmware, runs) for (campaign, firmware), runs in sorted(groups.items())]
 
 
 def _summarize_campaign(campaign: str, firmware: str, runs: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    latest = name_outcome(runs[0])
+    runs = [{**run, "verdict": "invalid"} if run.get("failed_test") else run for run in runs]
     runs_since_last_valid = takewhile(lambda run: run["verdict"] != "valid", runs)
     invalid_starts = [run["started"] for run in runs_since_last_valid if run["verdict"] == "invalid"]
     verdicts_by_seed: dict[Any, set[str]] = {}
@@ -183,7 +197,7 @@ def _summarize_campaign(campaign: str, firmware: str, runs: Sequence[Mapping[str
     return {
         "campaign": campaign,
         "firmware": firmware,
-        "latest": runs[0]["verdict"],
+        "latest": latest,
         "runs": len(runs),
         "invalid": sum(run["verdict"] == "invalid" for run in runs),
         "unknown": sum(run["verdict"] == "unknown" for run in runs),

@@ -48,6 +48,7 @@ class StoredPlan:
     checks: Entries = field(default_factory=dict)
     faults: Sequence[Entries] = ()
     further_faults: Sequence[Entries] = ()  # those of the further round; the run may have done without them
+    full_length_ids: Sequence[str] = ()  # those of them that repeat a fault at its full length
     left_out: Sequence[str] = ()
     substituted: Sequence[str] = ()
     cut_off_kinds: Sequence[str] = ()

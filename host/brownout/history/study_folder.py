@@ -26,8 +26,9 @@ RIG, FIRMWARE, BOARDS = "rig", "firmware", "boards"  # columns that every study 
 MARK_COLUMNS = ("lower_bounds", "uncertain", "upper_bounds")  # each names the metrics with one mark of a Figure
 TEXT_COLUMNS = (*MARK_COLUMNS[:2], "found", "folder", "command", *MARK_COLUMNS[2:])
 SLOWDOWN = "slowdown"
-JSON_COLUMNS = ("metric_errors_ms", "lower_medians", "earlier_summaries", "slow_tails")  # tables by metric
-ERRORS, LOWER_MEDIANS, EARLIER_SUMMARIES, SLOW_TAILS = JSON_COLUMNS
+# Tables by metric.
+JSON_COLUMNS = ("metric_errors_ms", "lower_medians", "earlier_summaries", "slow_tails", "scheduled_downtimes")
+ERRORS, LOWER_MEDIANS, EARLIER_SUMMARIES, SLOW_TAILS, SCHEDULED_DOWNTIMES = JSON_COLUMNS
 FIXED_COLUMNS = (RIG, FIRMWARE, BOARDS, SLOWDOWN, "seed", "verdict", *TEXT_COLUMNS, *JSON_COLUMNS)
 STUDIES_FOLDER = Path("studies")
 CURVES_CSV, FAULTS_CSV = "curves.csv", "faults.csv"
@@ -61,6 +62,7 @@ class RunRow:
     earlier_summaries: Mapping[str, Sequence[Any]] | None = None  # the same; None if `metrics` has those
     read_files: Mapping[str, str] = field(default_factory=dict)  # path -> hash, of what the user's code has read
     slow_tails: Mapping[str, float] = field(default_factory=dict)  # those that `metrics` lacks, for comparisons
+    scheduled_downtimes: Mapping[str, Mapping[str, Any]] | None = None  # None if `metrics` has those
 
 
 class ResultStore:

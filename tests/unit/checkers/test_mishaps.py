@@ -268,7 +268,7 @@ def test_deadlines_and_catch_up_begin_after_the_join(boot_s, join_s):
     history = simulate_mishaps(make_plan(text))
     document, run = check_history(history), Run(history)
     assert document["verdict"] == "valid", document["checks"]
-    (row,) = document["metrics"]["faults"]
+    row = document["metrics"]["faults"][0]
     assert row["boot"]["ms"] == pytest.approx(boot_s * 1000 + 10, abs=15)
     assert row["join"]["ms"] == pytest.approx(join_s * 1000, abs=run.setting("tick_ms"))
     assert row["catch_up"]["log"]["ms"] < 1000

@@ -90,8 +90,8 @@ def test_terminal_folds_checks_unless_asked(failed_run: Path) -> None:
 def test_valid_run_ends_with_its_figures(tmp_path: Path, columns: int) -> None:
     exit_code, lines = run_on_terminal("run", "demo", "--rig", "sim", "--seed", "1", folder=tmp_path, columns=columns)
     lines = closing_lines(lines)
-    assert exit_code == 0 and len(lines) <= 16 and max(map(len, lines)) <= columns, lines
-    assert lines[0].startswith("spread ") and sum(line.startswith("f0") for line in lines) == 3
+    assert exit_code == 0 and len(lines) <= 15 and max(map(len, lines)) <= columns, lines
+    assert lines[0].startswith("fault ") and sum(line.startswith("f0") for line in lines) == 3
 
 
 @pytest.mark.long
@@ -143,8 +143,10 @@ def test_news_line_keeps_each_figure_in_one_piece(width: int) -> None:
 @pytest.mark.rest
 @pytest.mark.parametrize(("campaign", "cells"), [("demo", set()), ("split-brain", {"under load", "nobody behind"})])
 def test_piped_tables_are_narrow_and_explain_each_word(tmp_path: Path, campaign: str, cells: set[str]) -> None:
-    lines = run_brownout("run", campaign, "--rig", "sim", "--seed", "1", folder=tmp_path, code=0).stdout.splitlines()
-    table_lines = [line for line in lines if re.match(r"fault  |f\d+ \w+( again)?  ", line)]
+    output = run_brownout("run", campaign, "--rig", "sim", "--seed", "1", folder=tmp_path, code=0).stdout
+    assert len(re.findall(r"(?m)^fault  ", output)) == 1 and "recovery: " not in output, "one table, and no legend"
+    lines = run_brownout("check", "--all-checks", folder=tmp_path, code=0).stdout.splitlines()
+    table_lines = [line for line in lines if re.match(r"fault  |f\d+ \w+( \(further round.*?\))?  ", line)]
     words = {cell for line in table_lines for cell in re.split(" {2,}", line)[1:] if not re.search(r"\d", cell)}
     assert {"recovery", *cells} <= words and max(map(len, table_lines)) <= 100
     assert words - {NO_VALUE} <= {line.partition(": ")[0] for line in lines}

@@ -142,7 +142,7 @@ def test_run_records_its_slowdown_and_the_users_names(tmp_path, monkeypatch):
     row = record_run(StudyRun(cell, 1), tmp_path)
     assert row.slowdown == 1.5
     faults = csv.DictReader((tmp_path / row.folder / "faults.csv").read_text().splitlines())
-    assert [(fault["boards"], fault["names"]) for fault in faults] == [("b2", "shed"), ("b1", "'=attic")]
+    assert {(fault["boards"], fault["names"]) for fault in faults} == {("b2", "shed"), ("b1", "'=attic")}
 
 
 @pytest.mark.parametrize("value", ["[" * 5000 + "]" * 5000, "{" + "a." * 5000 + "a=1}"], ids=["list", "key"])

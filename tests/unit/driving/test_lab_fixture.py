@@ -149,8 +149,15 @@ def test_failed_test_is_told_by_its_run(tmp_path):
     assert len(list(tmp_path.glob("runs/*/report.html"))) == 4, "kept runs have their reports"
     assert run_brownout("runs", str(tmp_path / "runs"), code=0).stdout.count("test failed") == 2
     registry = RunRegistry(tmp_path / "runs")
-    page = asyncio.run(WebApp(registry).serve_run_list(Request({"type": "http", "query_string": b""}))).body.decode()
-    assert page.count(">test failed<") == 2
+
+    def list_runs(query):
+        request = Request({"type": "http", "query_string": query})
+        return asyncio.run(WebApp(registry).serve_run_list(request)).body.decode()
+
+    assert list_runs(b"").count('invalid">test failed<') == 2 + 2, "for each run, and for each campaign"
+    failed_page = list_runs(b"verdict=test+failed")
+    assert failed_page.count("<tr data-run=") == 2 and 'class="badge valid"' not in failed_page
+    assert folder.name not in list_runs(b"verdict=valid")
 
 
 @pytest.mark.long

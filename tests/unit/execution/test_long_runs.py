@@ -75,7 +75,8 @@ def test_worst_faults_come_first_and_all_are_in_the_csv(result):
         for fault, line in lines.items()
         if line["recovery_state"] in ("measured", "cut_short")
     }
-    printed = [line.split()[0] for line in run_brownout("check", str(result.folder)).stdout.splitlines() if line]
+    output = run_brownout("check", str(result.folder), "--all-checks").stdout
+    printed = [line.split()[0] for line in output.splitlines() if line]
     worst_ms = sorted(times_ms.values(), reverse=True)[:10]
     assert [times_ms[word] for word in printed if word in lines] == worst_ms * 2, "in each of the two tables"
 

@@ -248,4 +248,4 @@ def test_erases_of_a_resumed_run_count_once(tmp_path):
 def test_downtime_is_uncertain_only_for_the_fault_in_which_the_host_died(tmp_path):
     folder = break_night(tmp_path, 1, text=NIGHT.replace("at_s = 4, for_s = 1", "at_s = 3, for_s = 3.5"), at_s=5.5)
     rows = check_run_folder(folder)["metrics"]["faults"]
-    assert [row["during"]["outage"]["log"]["uncertain"] for row in rows] == [False, True, False, False]
+    assert [row["during"]["outage"]["log"]["uncertain"] for row in rows] == [row is rows[1] for row in rows]

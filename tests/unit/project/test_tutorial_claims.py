@@ -68,5 +68,5 @@ def test_campaign_of_the_bench_tutorial_has_a_recovery(seed, tmp_path):
     (campaign,) = re.findall(r"brownout run (\S+)", commands)
     arguments = ("run", campaign, "--rig", "sim", "--seed", str(seed), "--set", "sim.pace_of=esp32")
     output = run_brownout(*arguments, folder=tmp_path, code=0).stdout
-    main_table = output.partition("median spread")[0]
-    assert re.search(r"(?m)^fault +recovery", main_table) and re.search(r"(?m)^f\d+ \w+ again +\d", main_table), output
+    assert re.search(r"(?m)^fault +recovery", output), output
+    assert re.search(r"(?m)^f\d+ \w+ \(further round, [\d.]+ s\) +\d", output), output

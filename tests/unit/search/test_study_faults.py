@@ -88,8 +88,10 @@ def test_rows_of_faults_are_those_of_the_run(study, tmp_path):
     settings = ["--set", "timing.gossip_fanout=1", "--set", "network.loss_percent=0"]
     assert main(["run", str(campaign), *settings, "--rig", "sim", "--seed", "1", "--out", str(tmp_path)]) == 0
     own_rows = read_csv(next(tmp_path.glob("*/faults.csv")))
-    assert len(own_rows) == 4 and all(row["store_catch_up_error_ms"] for row in own_rows)
-    assert [{name: row[name] for name in own_rows[0]} for row in read_csv(study.folder / "faults.csv")[:4]] == own_rows
+    assert [row["is_further"] for row in own_rows].count("false") == 4
+    assert all(row["store_catch_up_error_ms"] for row in own_rows)
+    study_rows = read_csv(study.folder / "faults.csv")[: len(own_rows)]
+    assert [{name: row[name] for name in own_rows[0]} for row in study_rows] == own_rows
 
 
 @pytest.mark.rest

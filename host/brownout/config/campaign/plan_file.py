@@ -17,7 +17,8 @@ from .waits import Wait
 
 def parse_plan(document: dict[str, Any]) -> Plan:
     subject = CampaignPart.of(find_subject(document))
-    document = {key: value for key, value in document.items() if key not in (*FOLDER_BY_TABLE, "further_faults")}
+    derived_keys = (*FOLDER_BY_TABLE, "further_faults", "full_length_ids")
+    document = {key: value for key, value in document.items() if key not in derived_keys}
     parsed_fields: dict[str, Any] = {
         "boards": tuple(PlannedBoard(**entry) for entry in document["boards"]),
         "faults": tuple(map(PlannedFault.from_json, document["faults"])),

@@ -45,7 +45,7 @@ from .check_table import ChecksPart
 from .fault_draws import NEMESIS, draw_faults, draw_nemesis_specs
 from .file import Campaign, FaultSpec, NemesisSpec, Selector, load_campaign
 from .fit import fit_campaign_to_rig
-from .further_round import MAX_LENGTH_S, FurtherHeal, plan_further_round
+from .further_round import MAX_LENGTH_S, FurtherHeal, plan_full_length_heals, plan_further_round
 from .led_steps import STEPS_OPTION, Leading, Step, list_fault_kinds
 from .network import Network, abbreviate_boards
 from .old_board import spare_old_board
@@ -136,6 +136,11 @@ class Plan:
         )
 
     @property
+    def full_length_heals(self) -> tuple[FurtherHeal, ...]:
+        """They follow the further round, but only where a downtime is still unknown then."""
+        return plan_full_length_heals(self.faults, self.further_round)
+
+    @property
     def further_faults(self) -> list[PlannedFault]:
         return [fault for heal in self.further_round for fault in heal.faults]
 
@@ -181,7 +186,9 @@ class Plan:
         document["boards"] = [asdict(board) for board in self.boards]
         document["faults"] = [fault.to_json() for fault in self.faults]
         if further_faults := self.further_faults:
-            document["further_faults"] = [fault.to_json() for fault in further_faults]
+            full_length_faults = [fault for heal in self.full_length_heals for fault in heal.faults]
+            document["further_faults"] = [fault.to_json() for fault in (*further_faults, *full_length_faults)]
+            document["full_length_ids"] = [fault.id for fault in full_length_faults]
         document |= {name: asdict(table) for name in FOLDER_BY_TABLE if (table := vars(self).get(name)) is not None}
         document |= self.subject_tables
         if self.network is not None:

@@ -56,6 +56,28 @@ class WatchedFault:
     enough_from_s: float = math.inf
 
 
+def choose_probes(loop: RequestLoop) -> dict[str, Collection[str]]:
+    """Each operation with which to probe -> those whose answers show the same.
+
+    On the built-in log, a `get` needs a quorum and waits for any write that is held up, but wears no flash; see
+    onset_writes.py. Other protocols may answer reads alone, so they get a write, as does a load without reads.
+    """
+    probes: dict[str, Collection[str]] = {}
+    specs = {name: loop.operation_spec(name) for name in loop.plan.mix if not loop.operation_spec(name).after}
+    writes = [name for name, spec in specs.items() if spec.is_write and name not in STORE_OPERATIONS]
+    if "vote" in loop.protocols and specs.keys() & LOG_OPERATIONS:
+        probes[next(name for name in ("get", "put", "cas") if name in specs)] = LOG_OPERATIONS
+    elif writes and not loop.groups:
+        probes[writes[0]] = ("put", "cas", writes[0])
+    for group in loop.groups:
+        names = [name for name in group["operations"] if name in specs]
+        # Of operations that do not say what they need, a read may need less than a write.
+        names = names if group["needs"] else [name for name in names if name in writes] or names
+        if names:
+            probes[min(names, key=lambda name: (name not in writes, specs[name].is_read))] = names
+    return probes
+
+
 class AroundFaultClients(RequestSource):
     """The source of `around_faults_per_s` and `onset_per_s`: one client for each class of operations.
 
@@ -72,7 +94,7 @@ class AroundFaultClients(RequestSource):
         loop, plan = self._loop, self._loop.plan
         if not (plan.around_faults_per_s or plan.onset_per_s) or plan.operations:
             return
-        probes = self._choose_probes() if plan.operations_per_s else {}
+        probes = choose_probes(loop) if plan.operations_per_s else {}
         for name, alike_names in probes.items():
             self._clients.append(FaultClient(loop, name, alike_names, plan.onset_per_s / len(probes)))
             if plan.around_faults_per_s and not plan.full_s:  # after that, the pauses are part of the test
@@ -81,27 +103,6 @@ class AroundFaultClients(RequestSource):
             self._clients.append(
                 FaultClient(loop, "read", STORE_OPERATIONS, 0.0 if self._clients else plan.onset_per_s)
             )
-
-    def _choose_probes(self) -> dict[str, Collection[str]]:
-        """Each operation with which to probe -> those whose answers show the same.
-
-        On the built-in log, a `get` needs a quorum and waits for any write that is held up, but wears no flash; see
-        onset_writes.py. Other protocols may answer reads alone, so they get a write, as does a load without reads.
-        """
-        loop, probes = self._loop, dict[str, Collection[str]]()
-        specs = {name: loop.operation_spec(name) for name in loop.plan.mix if not loop.operation_spec(name).after}
-        writes = [name for name, spec in specs.items() if spec.is_write and name not in STORE_OPERATIONS]
-        if "vote" in loop.protocols and specs.keys() & LOG_OPERATIONS:
-            probes[next(name for name in ("get", "put", "cas") if name in specs)] = LOG_OPERATIONS
-        elif writes and not loop.groups:
-            probes[writes[0]] = ("put", "cas", writes[0])
-        for group in loop.groups:
-            names = [name for name in group["operations"] if name in specs]
-            # Of operations that do not say what they need, a read may need less than a write.
-            names = names if group["needs"] else [name for name in names if name in writes] or names
-            if names:
-                probes[min(names, key=lambda name: (name not in writes, specs[name].is_read))] = names
-        return probes
 
     def on_fault_record(self, fault: PlannedFault, record: FaultRecord) -> None:
         """May be called from any task."""

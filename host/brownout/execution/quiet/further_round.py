@@ -16,13 +16,16 @@ def run_further_round(
     heals: Iterable[FurtherHeal],
     injector: FaultInjector,
     heal_watch: HealWatch,
-    wait_for_boards: Callable[[], None],
+    wait_for_boards: Callable[[float], None],
 ) -> None:
-    """wait_for_boards: returns once no fault is left, and no heal is awaited."""
+    """wait_for_boards: returns once no fault is left, no heal is awaited, and the boards serve again.
+
+    It is given the time of the campaign at which the faults are due to end.
+    """
     # A further fault could repair boards that the schedule has left broken, as a restart often does. So each one comes
     # only if the boards have agreed, and otherwise the end of the run sees them as they are.
     heal_watch.begin_rest()
-    wait_for_boards()
+    wait_for_boards(0.0)
     for heal in heals:
         if heal_watch.missed_heals or injector.errors or injector.stop.is_set():
             return
@@ -33,4 +36,4 @@ def run_further_round(
         heal_watch.expect(faults, is_quiet=heal.is_quiet)
         for fault in faults:
             injector.schedule_fault(fault)
-        wait_for_boards()
+        wait_for_boards(faults[0].end_s)

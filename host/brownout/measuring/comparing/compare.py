@@ -17,7 +17,17 @@ from ...checkers.analysis.stats.distribution import Figure
 from ..metrics.metric_table import FAULT, RUN, STRETCH, Metric, find_metric, name_statistic
 from .families import find_originals, share_false_alarms
 from .groups import Groups, Trial
-from .limits import DEFAULT_LIMIT_PERCENT, hold_against_limit, is_cut_short, is_significant, is_within_error, rank_row
+from .lengths import leave_out_growing_metrics
+from .limits import (
+    DEFAULT_LIMIT_PERCENT,
+    hold_against_limit,
+    is_below_error,
+    is_cut_short,
+    is_significant,
+    is_within_error,
+    may_be_luck_of_few_pairs,
+    rank_row,
+)
 from .run_summary import summarise_runs
 
 MIN_PAIRED_SHARE = 2 / 3  # of the values of either side; with fewer pairs, all values are compared without pairing
@@ -28,6 +38,7 @@ Values = Mapping[Hashable, Figure]  # in order; values with the same key make a 
 
 def compare_groups(groups: Groups, limit_percent: float = DEFAULT_LIMIT_PERCENT) -> dict[str, Any]:
     """Builds the output of `brownout compare`. Its rows are sorted, with the worst first."""
+    groups = leave_out_growing_metrics(groups)
     smallest_size = min(map(len, groups.trials.values()))
     has_samples = all(trial.samples for trials in groups.trials.values() for trial in trials)
     are_nights = smallest_size < MIN_VALUES and has_samples
@@ -71,6 +82,11 @@ def _judge_rows(rows: Sequence[dict[str, Any]], groups: Groups, limit_percent: f
             row["moved"] = not (row["within_error"] or is_cut_short(row, "before" if row["shift"] > 0 else "after"))
         metric = _describe_metric(groups, row["metric"])
         row |= hold_against_limit(row, metric, limit_percent, groups.are_nights_on_boards)
+    tested = {(row["group"], row["cell"], row["metric"]) for row in rows if row["low"] is not None}
+    for row in rows:
+        metric = _describe_metric(groups, row["metric"])
+        if (row["group"], row["cell"], metric.part_of) in tested and may_be_luck_of_few_pairs(row, metric):
+            row["doubt"] = None
 
 
 def _count_verdicts(trials: Sequence[Trial]) -> Counter[str]:
@@ -162,7 +178,8 @@ def _measure_change(before: Values, after: Values, is_in_order: bool, linear_sha
     candidate = entries["after"]["typical"] = _round_typical(change.after)
     shift = candidate - baseline
     entries["shift"] = round_significant(shift)
-    entries["percent"] = round_significant(100 * shift / abs(baseline)) if baseline else None
+    if baseline and not (is_below_error(entries["before"]) or is_below_error(entries["after"])):
+        entries["percent"] = round_significant(100 * shift / abs(baseline))
     if change.low is not None and change.high is not None:
         rounding = shift - (change.after - change.before)
         entries["low"], entries["high"] = (round_significant(end + rounding) for end in (change.low, change.high))

@@ -94,10 +94,11 @@ def pick_family_rows(rows: Iterable[Row]) -> list[Row]:
 
 
 def list_findings(rows: Sequence[Row]) -> list[Finding]:
-    """In the order of SORTS. A family is told twice only if it changed both ways."""
+    """In the order of SORTS. A family is told twice only if it changed both ways, and is not better while in doubt."""
     findings: list[Finding] = []
+    doubted = {(row["group"], row["family"]) for row in rows if row["doubt"]}
     for sort in SORTS:
-        told = {(one.row["group"], one.row["family"]) for one in findings if sort != BETTER}
+        told = doubted if sort == BETTER else {(one.row["group"], one.row["family"]) for one in findings}
         own_rows = [row for row in rows if classify_row(row) == sort and (row["group"], row["family"]) not in told]
         for first, *others in _group_by_family(own_rows):
             peers = [row for row in others if rank_in_family(row) == PART or row["metric"] == first["metric"]]

@@ -27,6 +27,7 @@ from .run_setups import (
     list_differences,
     list_grouping_keys,
     list_study_setups,
+    read_duration_s,
     read_settings,
 )
 from .samples import Samples
@@ -50,7 +51,8 @@ class Trial(NamedTuple):
     """What is independent of all others in its group: one run, or all runs of one seed in a study.
 
     figures: (cell, metric) -> its value; the cell is empty if there is only one.
-    The others are those of a run that is named by its folder. schedule: equal for runs with the same plan of faults.
+    duration_s: that of its campaign. The others are those of a run that is named by its folder.
+    schedule: equal for runs with the same plan of faults.
     """
 
     seed: int | None
@@ -70,6 +72,7 @@ class StudiedRun(NamedTuple):
     seed: int
     verdict: str
     metrics: StoredMetrics
+    duration_s: float = 0.0  # of its campaign, if the study has recorded that
 
 
 class Groups(NamedTuple):
@@ -154,7 +157,7 @@ def _group_studies(folders: Sequence[Path], key: str | None, progress: Progress)
     cells_by_group = _sort_rows_into_cells(tables, key, varied_keys)
     _require_group_count(key, _list_group_of_each_run(cells_by_group), varied_keys)
     skipped = _find_unmatched_cells(cells_by_group, varied_keys)
-    runs = _read_studied_runs(cells_by_group, skipped, own_metrics, progress)
+    runs = _read_studied_runs(studies, cells_by_group, skipped, own_metrics, progress)
     notes = align_definitions([run.metrics for run in runs], own_metrics)
     if like_metrics := set_servers_beside_log([run.metrics for run in runs]):
         main_metrics = list(dict.fromkeys([*like_metrics, *main_metrics]))
@@ -197,7 +200,11 @@ def _list_group_of_each_run(cells_by_group: CellsByGroup) -> list[str]:
 
 
 def _read_studied_runs(
-    cells_by_group: CellsByGroup, skipped: Container[str], own_names: Container[str], progress: Progress
+    studies: Mapping[str, StoredStudy],
+    cells_by_group: CellsByGroup,
+    skipped: Container[str],
+    own_names: Container[str],
+    progress: Progress,
 ) -> list[StudiedRun]:
     runs: list[StudiedRun] = []
     run_count = len(_list_group_of_each_run(cells_by_group))
@@ -207,7 +214,9 @@ def _read_studied_runs(
                 if row["folder"]:  # it may have to be measured again, which takes a while
                     progress("reading runs", len(runs), run_count)
                 metrics = read_row_metrics(folder, row, own_names)
-                runs.append(StudiedRun(group, cell, row["seed"], row["verdict"], metrics))
+                (setup,) = list_study_setups([(studies[str(folder)], row)])
+                duration_s = read_duration_s(setup)
+                runs.append(StudiedRun(group, cell, row["seed"], row["verdict"], metrics, duration_s))
     return runs
 
 
@@ -257,7 +266,7 @@ def _list_varied_keys(rows: Sequence[Mapping[str, Any]]) -> list[str]:
 def _join_by_seed(runs: Iterable[StudiedRun]) -> list[Trial]:
     trials: dict[int, Trial] = {}
     for run in runs:
-        trial = trials.setdefault(run.seed, Trial(run.seed, [], {}))
+        trial = trials.setdefault(run.seed, Trial(run.seed, [], {}, duration_s=run.duration_s))
         trial.verdicts.append(run.verdict)
         trial.figures.update({(run.cell, name): figure for name, figure in run.metrics.list_figures().items()})
     return list(trials.values())

@@ -41,6 +41,7 @@ def read_kept_metrics(folder: Path) -> dict[str, Any] | None:
         return fields | {
             "figures": _read_figures(fields["figures"]),
             "earlier_summaries": _read_figures(fields["earlier_summaries"]),
+            "scheduled_downtimes": _read_figures(fields["scheduled_downtimes"]),
             "samples": {name: _read_figures(samples) for name, samples in fields["samples"].items()},
         }
     except (OSError, ValueError, KeyError, TypeError, RecursionError):

@@ -23,6 +23,7 @@ DOUBTS = ("looks worse", "more cases", "unfinished", "not measured", "may have d
 LOOKS_WORSE, MORE_CASES, UNFINISHED, NOT_MEASURED, MAY_HAVE_DOUBLED = DOUBTS
 MAX_UNFINISHED_SHARE = 1 / 3  # of one side's values, beyond the other side's share
 MIN_NEW_CASES, MIN_CASE_RATIO = 10, 3
+MIN_TAIL_SAMPLES = 10  # a tail of fewer samples can be clearly worse, but raises no doubt
 Row = Mapping[str, Any]
 
 
@@ -36,12 +37,35 @@ def hold_against_limit(row: Row, metric: Metric, limit_percent: float, is_on_boa
     is_beyond = find_worsening(row) > allowed
     if is_beyond and row["moved"]:
         return {"result": WORSE, "doubt": None, "allowed": allowed}
-    if is_beyond and not _may_be_luck(row, metric.luck, allowed):
-        doubt: str | None = LOOKS_WORSE
+    if _is_thin_tail(row, metric):
+        doubt: str | None = None
+    elif is_beyond and not _may_be_luck(row, metric.luck, allowed):
+        doubt = LOOKS_WORSE
     else:
         doubt = _doubt_cases(row, metric) or _doubt_doubling(row, metric, allowed)
-    is_within = is_unchanged(row) or _bound_worsening(row)[1] <= allowed
+
+    # Above a lower bound, the candidate may be any amount worse, even if the baseline has the very same bound.
+    is_within = not row["after"]["more_than"] and (is_unchanged(row) or _bound_worsening(row)[1] <= allowed)
     return {"result": NO_WORSE if is_within and not doubt else CANNOT_BE_TOLD, "doubt": doubt, "allowed": allowed}
+
+
+def _is_thin_tail(row: Row, metric: Metric) -> bool:
+    """The tail of a whole single run is no such case: it is one value, but rests on all of that run's."""
+    is_of_single_runs = row["over"] == RUN and row["low"] is None
+    sample_count = min(row["before"]["count"], row["after"]["count"])
+    return metric.is_tail and not is_of_single_runs and sample_count < MIN_TAIL_SAMPLES
+
+
+def may_be_luck_of_few_pairs(row: Row, metric: Metric) -> bool:
+    """For a kind of fault that only a few runs have drawn, and whose faults were tested within the whole metric.
+
+    It gets the luck that it would have with enough runs, unless each of its runs got worse.
+    """
+    if row["doubt"] != LOOKS_WORSE or not (row["over"] == RUN and row["paired"] and row["low"] is None):
+        return False
+    pairs = zip(row["values"]["before"], row["values"]["after"], strict=True)
+    is_any_no_worse = any(new >= old if row["better"] == HIGHER else new <= old for old, new in pairs)
+    return is_any_no_worse and find_worsening(row) < _find_worsening_at(row, metric.luck.over_runs)
 
 
 def is_significant(row: Row) -> bool:
@@ -51,6 +75,11 @@ def is_significant(row: Row) -> bool:
 def is_within_error(row: Row) -> bool:
     """Whether the errors of the two measurements could make up the whole change."""
     return bool(sum(row[side].get("error_ms") or 0.0 for side in ("before", "after")) >= abs(row["shift"]))
+
+
+def is_below_error(side: Mapping[str, Any]) -> bool:
+    """Whether one side's value may as well be zero, so that its ratio to another says nothing."""
+    return bool(side.get("error_ms")) and side["error_ms"] >= abs(side["typical"])
 
 
 def is_cut_short(row: Row, side: str) -> bool:
@@ -100,6 +129,8 @@ def _may_be_luck(row: Row, luck: Luck, allowed: float) -> bool:
 def _doubt_cases(row: Row, metric: Metric) -> str | None:
     """Whether the two sides have such different cases that their values say too little."""
     old_count, new_count = (len(row["values"][side]) for side in ("before", "after"))
+    if metric.must_finish and new_count and row["after"]["unfinished"] > MAX_UNFINISHED_SHARE * new_count:
+        return UNFINISHED
     if row["over"] == FAULT:
         # The boards are left behind far more often, and there is nothing to compare their times with.
         if old_count < MIN_VALUES and new_count >= max(MIN_NEW_CASES, MIN_CASE_RATIO * old_count):
@@ -122,10 +153,6 @@ def _doubt_doubling(row: Row, metric: Metric, allowed: float) -> str | None:
 def is_beyond_limit(row: Row) -> bool:
     """Whether the row got worse by more than is allowed, by chance or not."""
     return row["allowed"] is not None and find_worsening(row) > row["allowed"]
-
-
-def blocks_pass(row: Row) -> bool:
-    return bool(row["doubt"] or row["result"] == WORSE)
 
 
 def rank_row(row: Row) -> tuple[int, float]:

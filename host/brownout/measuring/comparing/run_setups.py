@@ -122,6 +122,12 @@ def read_settings(manifest: Mapping[str, Any]) -> dict[str, Any]:
     return flatten_tables(manifest.get(TABLES_KEY) or {name: manifest.get(name) for name in ("timing", "checks")})
 
 
+def read_duration_s(setup: Setup) -> float:
+    """That of the campaign of a study's cell; 0 if it is not known."""
+    duration_s = read_settings(setup.manifest).get("campaign.duration_s")
+    return float(duration_s) if isinstance(duration_s, int | float) else 0.0
+
+
 def list_grouping_keys(manifests: Sequence[Mapping[str, Any]]) -> dict[str, list[str]]:
     """Each thing that a user has chosen, and that is not the same in all these runs -> its value in each."""
     sides = [{key: manifest.get(key) for key in CHOSEN_KEYS} | read_settings(manifest) for manifest in manifests]

@@ -6,7 +6,7 @@ A run that has its folder is measured again. A simulated run of a study has none
 median, which every study stores beside the usual one. What still cannot be compared is left out.
 
 Later releases also summarised faults in another way (earlier_summaries.py). Every study now stores both summaries, so
-that it can be compared with theirs.
+that it can be compared with theirs. The same holds for the downtime, which they also took from quiet heals.
 """
 
 from __future__ import annotations
@@ -19,16 +19,25 @@ from pathlib import Path
 from typing import Any
 
 from ...checkers.analysis.run.own_metrics import SAMPLE_COUNT
-from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Figure
+from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Duration, Figure
 from ...checkers.analysis.timeline.run_index import FLAPPING_LINK_KINDS
 from ...history.documents import read_manifest, read_verdict
+from ...history.failed_test import TEST_FAILED, read_failed_test
 from ...history.folder import MANIFEST, VERDICT
-from ...history.study_folder import EARLIER_SUMMARIES, ERRORS, LOWER_MEDIANS, MARK_COLUMNS, SLOW_TAILS
+from ...history.study_folder import (
+    EARLIER_SUMMARIES,
+    ERRORS,
+    LOWER_MEDIANS,
+    MARK_COLUMNS,
+    SCHEDULED_DOWNTIMES,
+    SLOW_TAILS,
+)
 from ...subject_table import find_subject
 from ..degradation.costs import measure_costs
-from ..metrics.fault_summary import FaultRow, set_aside_loaded_heals
+from ..metrics.fault_summary import FaultRow, is_downtime, list_own_faults, set_aside_loaded_heals
 from ..metrics.figures import RunFigures
-from ..metrics.metric_table import list_kind_metrics, metric_label, name_statistic
+from ..metrics.kind_metrics import summarise_scheduled_downtimes
+from ..metrics.metric_table import find_metric, list_kind_metrics, metric_label, name_statistic
 from ..metrics.run_database import RunDatabase
 from ..metrics.traffic import measure_traffic
 from .earlier_summaries import is_fault_summary, summarise_as_earlier
@@ -41,6 +50,7 @@ from .run_summary import (
     list_lower_medians,
     list_tails,
     read_own_metrics,
+    round_figure,
     summarise_run,
 )
 from .samples import Samples, list_run_samples
@@ -65,6 +75,10 @@ OTHER_SUMMARY_NOTE = (
     "catch-up and downtime cannot be compared: an earlier release summarised them in another way, and some runs are"
     " too long to be measured again"
 )
+SCHEDULED_DOWNTIME_NOTE = (
+    "some runs were measured by an earlier release. So all groups use its downtime, which a quiet heal can hide;"
+    " repeat those runs to get today's"
+)
 LATE_DATES_NOTE = (
     "catch-up and downtime cannot be compared: an earlier release dated the faults of some runs too late, and those"
     " runs cannot be measured again"
@@ -82,6 +96,8 @@ class StoredMetrics:
     is_dated_late: bool = False
     has_earlier_summaries: bool = False  # `figures` has its faults summarised as earlier releases did
     earlier_summaries: Mapping[str, Figure] | None = None  # otherwise those summaries, if they are known
+    has_scheduled_downtimes: bool = False  # `figures` has the downtimes of all heals of the schedule, quiet or not
+    scheduled_downtimes: Mapping[str, Figure] = field(default_factory=dict)  # otherwise those downtimes
     own_details: Mapping[str, Any] = field(default_factory=dict)  # about the metrics of a user's check
     tails: Mapping[str, float] = field(default_factory=dict)  # the slow tails that `figures` lacks
     samples: Samples = field(default_factory=dict)  # without faults, unless these have today's definitions
@@ -116,6 +132,8 @@ def read_run_metrics(folder: Path, *, prefers_verdict: bool = False) -> StoredMe
             figures = database.figures
             metrics = _measure_run(figures, measure_traffic(database), measure_costs(figures.run))
     metrics.verdict = str(verdict.get("verdict", "none"))
+    if metrics.verdict != "invalid" and read_failed_test(folder) is not None:
+        metrics.verdict = TEST_FAILED
     metrics.tails = add_own_tails(metrics.tails, own_details)
     metrics.figures |= own_values
     metrics.lower_medians = add_own_lower_medians(metrics.lower_medians, own_values, own_details)
@@ -143,7 +161,7 @@ def keep_run_metrics(
 ) -> None:
     """For the report, which has measured most of this already."""
     metrics = _measure_run(figures, traffic, costs)
-    names = ("figures", "lower_medians", "earlier_summaries", "tails", "samples", "fault_counts")
+    names = ("figures", "lower_medians", "earlier_summaries", "scheduled_downtimes", "tails", "samples", "fault_counts")
     keep_metrics(folder, {name: getattr(metrics, name) for name in names})
 
 
@@ -163,7 +181,9 @@ def _add_samples(
     metrics: StoredMetrics, rows: Sequence[FaultRow], main_downtime: str, costs: Mapping[str, Any] | None
 ) -> None:
     metrics.samples = list_run_samples(rows, main_downtime, costs["stretches"] if costs else {})
-    metrics.fault_counts = Counter(row["kind"] for row in rows if row["is_judged"])
+    metrics.fault_counts = Counter(row["kind"] for row in list_own_faults(rows) if row["is_judged"])
+    scheduled_downtimes = summarise_scheduled_downtimes(rows, main_downtime)
+    metrics.scheduled_downtimes = {name: round_figure(figure) for name, figure in scheduled_downtimes.items()}
 
 
 def _catches_up_like_log(folder: Path) -> bool:
@@ -190,6 +210,11 @@ def read_row_metrics(study_folder: Path, row: Mapping[str, Any], own_names: Cont
         earlier_figures = {name: Figure(*entry) for name, entry in (earlier_summaries or {}).items()}
         metrics = StoredMetrics(figures, lower_medians, earlier_summaries=earlier_figures)
         metrics.tails = json.loads(row.get(SLOW_TAILS) or "{}")
+        scheduled = json.loads(row.get(SCHEDULED_DOWNTIMES) or "null")
+        metrics.has_scheduled_downtimes = scheduled is None and bool(figures)
+        metrics.scheduled_downtimes = {
+            name: Figure(*Duration.from_json(one)) for name, one in (scheduled or {}).items()
+        }
         metrics.catches_up_like_log = bool(row.get("folder")) and _catches_up_like_log(study_folder / row["folder"])
         return metrics
 
@@ -220,9 +245,30 @@ def _align_summaries(runs: Sequence[StoredMetrics], own_names: Container[str]) -
     return [EARLIER_SUMMARY_NOTE if are_known else OTHER_SUMMARY_NOTE]
 
 
+def _align_downtimes(runs: Sequence[StoredMetrics], own_names: Container[str]) -> list[str]:
+    """If some runs have only the downtimes of their schedule, gives those to all. Returns notes."""
+    if not any(run.has_scheduled_downtimes for run in runs):
+        return []
+
+    def is_ours(name: str) -> bool:
+        metric = find_metric(name)
+        return metric is not None and is_downtime(metric.figure) and name not in own_names
+
+    notes = []
+    for run in (run for run in runs if not (run.has_scheduled_downtimes or run.has_earlier_summaries)):
+        current = {name: figure for name, figure in run.figures.items() if is_ours(name)}
+        scheduled = {name: figure for name, figure in run.scheduled_downtimes.items() if is_ours(name)}
+        if {name: one.value for name, one in current.items()} != {name: one.value for name, one in scheduled.items()}:
+            run.figures = {name: figure for name, figure in run.figures.items() if name not in current} | scheduled
+            notes = [SCHEDULED_DOWNTIME_NOTE]
+    for run in runs if notes else ():  # the tails of that definition are not stored
+        run.tails = {name: value for name, value in run.tails.items() if not is_ours(name)}
+    return notes
+
+
 def align_definitions(runs: Sequence[StoredMetrics], own_names: Container[str]) -> list[str]:
     """Changes the figures of these runs so that each metric has one definition. Returns what the user should know."""
-    notes = _align_summaries(runs, own_names)
+    notes = _align_downtimes(runs, own_names) + _align_summaries(runs, own_names)
     earlier_names = {name for run in runs for name in run.earlier_names}
     if earlier_names:
         notes.append(LOWER_MEDIAN_NOTE)

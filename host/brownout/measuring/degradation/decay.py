@@ -25,7 +25,10 @@ MIN_RISES = {MESSAGES: 1.0, ERASES: 60.0, JOURNAL: 1024.0, MEMORY: 4096.0, LATEN
 MIN_RISES |= {TRAFFIC: 30.0, SUSPICIONS: 2.0}
 MIN_SIMULATED_RISES = MIN_RISES | {MEMORY: 2048.0, LATENCY: 1.5, SPREAD: 1.5}
 MIN_SIZE_RATIO = 1.03  # sizes hardly scatter, and a heap's large fixed part would hide a leak behind MIN_RATIO
-MIN_TRAFFIC_RATIO = 1.5  # sound messages also get longer, as their counters and times need more bytes
+# Sound messages get longer, as their counters and times need more bytes and the stores fill. That comes on top of a
+# rise in their number which is too small for a remark.
+SOUND_LENGTHENING = 1.4
+MIN_TRAFFIC_RATIO = MIN_RATIO * SOUND_LENGTHENING
 BYTES_PER_KEY = {JOURNAL: 120, MEMORY: 400}  # what a new key may rightly add
 BEGINNING_SHARES = (0.125, 0.25, 0.375, 0.5, 0.625, 0.75, 0.85, 0.92)  # of a series
 EARLY_BEGINNINGS = (4, 6, 9)  # a cost may rise for good at the first fault

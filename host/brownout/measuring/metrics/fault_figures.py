@@ -19,8 +19,8 @@ from ...checkers.analysis.holdings.state_part import Term
 from ...checkers.analysis.run.quiet_heals import find_quiet_from_ns, find_unaided_until_ns
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.run.verdict_part import VerdictPart
-from ...checkers.analysis.service.waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS, Waits
-from ...checkers.analysis.stats.distribution import Duration, duration_percentile
+from ...checkers.analysis.service.waiting import GOSSIP, LOG, NOTABLE_OUTAGE_NS, RECENT_ANSWER_NS, Waits
+from ...checkers.analysis.stats.distribution import Duration, does_error_matter, duration_percentile
 from ...checkers.analysis.stats.interval_index import Span
 from ...checkers.analysis.timeline.board_lives import CONNECTED_KINDS, NEVER_NS
 from ...checkers.analysis.timeline.boots import Outage
@@ -70,6 +70,12 @@ class Case(NamedTuple):
         if self.cut_short_after_ms is None:
             return self.duration.to_json()
         return {**self.duration.to_json(), CUT_SHORT_KEY: round(self.cut_short_after_ms, 3)}
+
+
+def _hides_end(onset_downtime: Duration) -> bool:
+    """For an outage that went on into a silence. The middle between its limits then mostly shows that silence."""
+    least_ms = onset_downtime.ms - onset_downtime.error_ms
+    return least_ms * 1e6 > RECENT_ANSWER_NS and does_error_matter(onset_downtime.ms, onset_downtime.error_ms)
 
 
 class FaultFigures:
@@ -185,6 +191,27 @@ class FaultFigures:
         ends_ns.append(next((end_ns for start_ns, end_ns in judged_stretches if start_ns == healed_ns), healed_ns))
         return self.beginning.at_ns, waits.find_aftermath_end_ns(healed_ns, min(ends_ns))
 
+    def list_downtimes_at_heal(self) -> list[str]:
+        """Those whose outage lasted until the heal, or came after it; see downtime_samples.py."""
+        run = self._run
+        if self._fault.until_ns is None:
+            return []
+        waits_by_figure = {figure: run.waits[name] for name, figure in DOWNTIMES.items()} | run.group_waits
+        waits_by_figure[ONSET_DOWNTIME] = self._onset_waits
+        figures = []
+        for figure, waits in waits_by_figure.items():
+            if self.cases[figure].duration is None:
+                continue
+            _from_ns, until_ns = self.find_downtime_span_ns(waits)
+            if waits.does_outage_meet_heal(self.end, until_ns, self.quiet_from_ns):
+                figures.append(figure)
+        return figures
+
+    @property
+    def _onset_waits(self) -> Waits:
+        waits = self._run.waits
+        return waits[LOG] if waits[LOG].requests else waits[GOSSIP]
+
     def _measure_downtime(self, waits: Waits) -> Case:
         from_ns, until_ns = self.find_downtime_span_ns(waits)
         downtime = waits.measure_fault_downtime(self.beginning, self.end, until_ns, self.quiet_from_ns)
@@ -222,7 +249,7 @@ class FaultFigures:
             return Case(None)
         if self.quiet_from_ns is not None and self.quiet_from_ns < self.beginning.latest_ns + ONSET_S * 1e9:
             return Case(None)  # the fault was so short that its quiet heal has left no time for probes
-        waits = run.waits[LOG] if run.waits[LOG].requests else run.waits[GOSSIP]
+        waits = self._onset_waits
         gaps_ns: list[Span] = []
         silence_ns = self._find_silence_ns(waits)
         has_probed_end = self._fault.until_ns is not None and silence_ns is None
@@ -236,6 +263,8 @@ class FaultFigures:
         if not gaps_ns:
             return Case(None)
         downtime = waits.measure_longest_of_gaps(gaps_ns, self.beginning, self.end)
+        if self.quiet_from_ns is not None and silence_ns is None and _hides_end(downtime):
+            downtime = downtime._replace(ms=downtime.ms - downtime.error_ms, is_unfinished=True, error_ms=0.0)
         if self._was_host_away():
             downtime = Duration(downtime.ms, downtime.is_unfinished, is_uncertain=True)
         if not all(run.judged_time.covers(*gap_ns) for gap_ns in gaps_ns):

@@ -38,7 +38,9 @@ class MeasuredFault(TypedDict):
     parameters: dict[str, Any]
     is_judged: bool
     is_quiet: bool  # the clients fell silent for its heal
-    is_further: NotRequired[bool]  # it belongs to the further round, and only its recovery is a sample
+    is_further: NotRequired[bool]  # it belongs to the further round, and gives only a recovery or a downtime
+    is_full_length: NotRequired[bool]  # there it repeats a fault of the campaign in full
+    downtimes_at_heal: NotRequired[list[str]]  # those whose outage lasted until the heal, or came after it
     began_s: float
     released_s: float  # when the power or the links returned
     lasted_ms: float | None

@@ -22,6 +22,7 @@ from typing import Any
 from ...checkers.analysis.service.waiting import DOWNTIME_OF
 from ...checkers.analysis.stats.confidence import median_interval
 from ...checkers.analysis.stats.distribution import Duration, pick_statistic, summarise_durations
+from .downtime_samples import Sample, choose_downtime_samples
 
 FaultRow = Mapping[str, Any]
 DurationJson = Mapping[str, Any]
@@ -31,6 +32,8 @@ CUT_SHORT_KEY = "cut_short_after_ms"  # in a figure that was cut short
 RECOVERY, ONSET_DOWNTIME = "recovery", "onset downtime"
 LEADERLESS = "leaderless time"
 RECOVERY_FIGURES = (RECOVERY, "store catch-up", "log catch-up", "own catch-up")
+DOWNTIME_FIGURES = (ONSET_DOWNTIME, "log downtime", "gossip downtime")
+LONGEST_DOWNTIME = "longest downtime of a part"  # of a user's protocol; no row stores it
 CATCH_UP_OF = "catch-up of "  # and a kind of data
 FAULT_WRITE, FAULT_SPREAD = "latency of a write during a fault", "spread during a fault"
 FAILOVER_COMMIT, FAILOVER_TAKEOVER = "time until the next decision after a fail-over", "take-over"
@@ -113,9 +116,13 @@ def set_aside_loaded_heals(rows: Iterable[FaultRow]) -> list[FaultRow]:
 
 
 def read_sample(row: FaultRow, figure: str) -> Duration | None:
-    """What the fault adds to a summary of that figure."""
+    """What the fault by itself gives of that figure. `select_samples` may prefer another fault's downtime."""
     if row.get("is_further") and figure not in RECOVERY_FIGURES and not figure.startswith(CATCH_UP_OF):
-        return None  # it was shorter than the campaign's own, and came only to supply a recovery
+        return None  # the campaign has not asked for it
+    return _read_value(row, figure)
+
+
+def _read_value(row: FaultRow, figure: str) -> Duration | None:
     if figure in STATELESS_FIGURES:
         value = STATELESS_FIGURES[figure](row) if row.get("is_judged") else None
         return Duration.from_json(value) if value else None
@@ -128,18 +135,52 @@ def read_sample(row: FaultRow, figure: str) -> Duration | None:
     return duration
 
 
+def list_own_faults(rows: Iterable[FaultRow]) -> list[FaultRow]:
+    """Those of the campaign, which are the ones that are counted."""
+    return [row for row in rows if not row.get("is_further")]
+
+
+def is_downtime(figure: str) -> bool:
+    return figure in DOWNTIME_FIGURES or figure.startswith(DOWNTIME_OF) or figure == LONGEST_DOWNTIME
+
+
+def select_samples(rows: Sequence[FaultRow], figure: str) -> list[Sample]:
+    """The faults that a summary of that figure covers, in the order of the rows."""
+    if not is_downtime(figure):
+        return [Sample(row, duration) for row in rows if (duration := read_sample(row, figure)) is not None]
+    samples_by_fault: dict[str, Sample] = {}
+    for kind_rows in group_by_kind(rows).values():
+        # Parts may take their samples from different faults, so the one that was down longest stands for a whole kind.
+        figures = list_part_figures(kind_rows, DOWNTIME_OF) if figure == LONGEST_DOWNTIME else [figure]
+        choices = [choose_downtime_samples(_list_downtimes(kind_rows, name)) for name in figures]
+        chosen = max(choices, key=_find_longest_ms, default=[])
+        samples_by_fault |= {sample.row["fault"]: sample for sample in chosen}
+    return [samples_by_fault[row["fault"]] for row in rows if row["fault"] in samples_by_fault]
+
+
+def _find_longest_ms(samples: Iterable[Sample]) -> float:
+    return max((sample.duration.ms for sample in samples), default=-1.0)
+
+
+def _list_downtimes(rows: Iterable[FaultRow], figure: str) -> list[Sample]:
+    return [
+        Sample(row, duration, figure in row.get("downtimes_at_heal", ()))
+        for row in rows
+        if (duration := _read_value(row, figure)) is not None
+    ]
+
+
 def list_samples(rows: Iterable[FaultRow], figure: str) -> list[Duration]:
-    samples = (read_sample(row, figure) for row in rows)
-    return [sample for sample in samples if sample is not None]
+    return [sample.duration for sample in select_samples(list(rows), figure)]
 
 
 def summarise_figure(rows: Sequence[FaultRow], figure: str) -> dict[str, Any]:
-    """What `summarise_durations` gives for the samples, and under `states` how many faults have each state.
+    """What `summarise_durations` gives for the samples, and under `states` how many of the campaign's faults have each.
 
     With enough samples it also has the median's interval of 95 %, which gets narrower as the faults get more.
     """
     samples = list_samples(rows, figure)
-    state_counts = Counter(read_state(row, figure) for row in rows)
+    state_counts = Counter(read_state(row, figure) for row in list_own_faults(rows))
     summary = {**summarise_durations(samples), "states": dict(sorted(state_counts.items()))}
 
     # A sample with a mark counts as short as it may be for the one end, and as long as it may be for the other.
@@ -163,10 +204,13 @@ def group_by_kind(rows: Iterable[FaultRow]) -> dict[str, list[FaultRow]]:
 
 
 def summarise_by_kind(rows: Sequence[FaultRow]) -> dict[str, dict[str, Any]]:
-    """Kind -> its `count`, and the summary of each figure."""
+    """Kind -> its `count` in the campaign, and the summary of each figure."""
     figures = [*FIGURES, *list_part_figures(rows)]
     return {
-        kind: {"count": len(kind_rows), **{figure: summarise_figure(kind_rows, figure) for figure in figures}}
+        kind: {
+            "count": len(list_own_faults(kind_rows)),
+            **{figure: summarise_figure(kind_rows, figure) for figure in figures},
+        }
         for kind, kind_rows in group_by_kind(rows).items()
     }
 
@@ -186,6 +230,13 @@ def name_longest_part(recovery: DurationJson) -> str:
 def keeps_log(rows: Sequence[FaultRow]) -> bool:
     """If not, the figures that are stored as the log's are those of the user's own operations."""
     return all(row.get("during", {}).get("has_log", True) for row in rows[:1])
+
+
+def name_service_downtime(rows: Sequence[FaultRow], main_downtime: str) -> str:
+    """The figure that stands for the downtime of a run. One of all requests together would blur a protocol's parts."""
+    if list_part_figures(rows, DOWNTIME_OF) and not keeps_log(rows):
+        return LONGEST_DOWNTIME
+    return main_downtime
 
 
 def pick_main_downtime(row: FaultRow) -> DurationJson | None:

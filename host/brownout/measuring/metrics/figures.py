@@ -17,7 +17,7 @@ from typing import Any, Final
 from ...checkers.analysis.holdings.divergence import Divergence
 from ...checkers.analysis.holdings.gossip_spread import UNCERTAIN_FROM_SHARE, Spread
 from ...checkers.analysis.holdings.holdings import LOG_KEY, Holdings
-from ...checkers.analysis.run.quiet_heals import list_measured_faults
+from ...checkers.analysis.run.quiet_heals import list_recovered_faults
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.service.client_request import Request
 from ...checkers.analysis.service.latency import DecisionTiming, measure_vote_delays_ms, time_decisions
@@ -56,7 +56,7 @@ class RunFigures:
 
     def __init__(self, run: Run, faults: Sequence[Outage] | None = None) -> None:
         self.run = run
-        self._faults = list_measured_faults(run) if faults is None else faults
+        self._faults = run.outages_in_piece if faults is None else faults
         all_spreads = run.store.spreads if run.store else []
         self.spreads = [spread for spread in all_spreads if run.is_before_further_round(spread.update.at_ns)]
         edges_ns = (at_ns for fault in run.outages for at_ns in run.span_ns(fault))
@@ -244,8 +244,7 @@ class RunFigures:
 
     def fault_rows(self, phases: Iterable[str] = ALL_PHASES) -> list[MeasuredFault]:
         """One row for each fault. `before` and `after` reach to the nearest start or end of another fault."""
-        rows = (self._build_fault_row(fault, phases) for fault in self._faults)
-        return [row for row in rows if row["recovery"] or not row.get("is_further")]  # it came only for that
+        return [self._build_fault_row(fault, phases) for fault in self._faults]
 
     def _build_fault_row(self, fault: Outage, phases: Iterable[str]) -> MeasuredFault:
         run, figures = self.run, self._figures_by_fault[fault.fault]
@@ -288,6 +287,10 @@ class RunFigures:
         }
         if fault.fault in run.further_ids:
             row["is_further"] = True
+        if fault.fault in run.plan.full_length_ids:
+            row["is_full_length"] = True
+        if downtimes_at_heal := figures.list_downtimes_at_heal():
+            row["downtimes_at_heal"] = downtimes_at_heal
         if own_catch_up := cases["own catch-up"]:
             row["own_catch_up"] = own_catch_up
         if parts := {figure: case for figure, case in cases.items() if figure not in FIGURES}:
@@ -345,7 +348,8 @@ class RunFigures:
 
     def list_durations(self, figure: str) -> dict[str, Duration]:
         """Fault -> that figure, whatever its state is. For a summary, take the samples of fault_summary.py."""
-        cases = {fault: figures.cases[figure] for fault, figures in self._figures_by_fault.items()}
+        faults = (outage.fault for outage in list_recovered_faults(self.run))
+        cases = {fault: self._figures_by_fault[fault].cases[figure] for fault in faults}
         return {fault: case.duration for fault, case in cases.items() if case.duration is not None}
 
     def spreads_during_faults(self) -> list[Duration]:

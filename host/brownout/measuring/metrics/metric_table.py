@@ -52,18 +52,21 @@ class Family(NamedTuple):
 
     figures: how the `figure` of its metrics begins. main_metrics: those that speak for it, besides a protocol's parts.
     weight: its share of the chance of a false alarm. Times of faults scatter most, so they need the largest.
+    must_finish: a comparison cannot pass if the candidate has only a lower bound of one of its medians. A latency
+        need not finish, since that of a request which no board could serve is always the client's timeout.
     """
 
     figures: tuple[str, ...]
     main_metrics: tuple[str, ...]
     weight: int = 1
+    must_finish: bool = False
 
 
 # fmt: off
 FAMILIES = {
-    "recovery": Family((*RECOVERY_FIGURES, CATCH_UP_OF, "boot", "join"), ("recovery_ms",), 10),
+    "recovery": Family((*RECOVERY_FIGURES, CATCH_UP_OF, "boot", "join"), ("recovery_ms",), 10, must_finish=True),
     "downtime": Family((ONSET_DOWNTIME, "log downtime", "gossip downtime", DOWNTIME_OF, LEADERLESS, FAILOVER_COMMIT,
-        FAILOVER_TAKEOVER), ("onset_downtime_ms", "downtime_ms"), 4),
+        FAILOVER_TAKEOVER), ("onset_downtime_ms", "downtime_ms"), 4, must_finish=True),
     "latency": Family((LATENCY,), ("calm_write_ms",)),
     "spread": Family((SPREAD,), ("spread_ms", "own_spread_ms")),
     "failure detection": Family(("first suspicion", "all suspect", "first cleared", "all cleared", SUSPICIONS),
@@ -113,6 +116,7 @@ class Metric:
     luck, tail_luck: what the gate of `compare` tolerates in it, and in its slow tail.
     counted_from: SENT, SENT_PER_UPDATE or RECEIVED, if traffic.py measures it.
     has_distribution: a study keeps its distribution, as it does for those with `statistics`.
+    grows: it rises, or falls, as a run goes on. So it cannot be compared between runs of different lengths.
     """
 
     words: str
@@ -129,6 +133,8 @@ class Metric:
     tail_luck: Luck = TAIL_LUCK
     counted_from: str = ""
     has_distribution: bool = False
+    grows: bool = False
+    is_tail: bool = False  # it is a statistic of `part_of`, and not its part for one kind of fault
 
     @property
     def is_detail(self) -> bool:
@@ -139,6 +145,12 @@ class Metric:
     def family(self) -> str:
         names = (name for name, family in FAMILIES.items() if self.figure.startswith(family.figures))
         return self.own_family or next(names)
+
+    @property
+    def must_finish(self) -> bool:
+        """See Family. One slow case makes a bound of a tail, but not of the median of a kind of fault."""
+        is_median = self.sampled == FAULT and not self.is_tail
+        return is_median and self.family in FAMILIES and FAMILIES[self.family].must_finish
 
     def find_tolerance(self, is_on_boards: bool) -> float:
         """The change that is always allowed. The metrics of a user's check, which have no figure, have none."""
@@ -155,11 +167,11 @@ def _of_faults(words: str, figure: str, *by_kind: str, **columns: Any) -> Metric
 
 
 def _longest(words: str, figure: str) -> Metric:
-    return Metric(f"longest {words}", "ms", EXTREME, figure, luck=EXTREME_LUCK)
+    return Metric(f"longest {words}", "ms", EXTREME, figure, luck=EXTREME_LUCK, grows=True)
 
 
 def _of_traffic(words: str, unit: str, figure: str, counted_from: str = SENT) -> Metric:
-    return Metric(words, unit, RUN, figure, counted_from=counted_from)
+    return Metric(words, unit, RUN, figure, counted_from=counted_from, grows=not unit)  # without a unit, it is a sum
 
 
 # fmt: off
@@ -228,10 +240,10 @@ METRICS = {
     "erases_per_hour": Metric("flash erases of the busiest board", "per hour", STRETCH, ERASES,
         tail_luck=TAIL_LUCK._replace(hidden=DOUBLED_RATIO)),  # erases are too rare for their tail to show less
     "flash_life_days": Metric("life of a new flash at that rate of erases", "days", RUN, ERASES, HIGHER),
-    "journal_bytes": Metric("most data in any board's journal", "bytes", STRETCH, JOURNAL),
-    "journal_fill_share": Metric("share of its journal that this data takes", "", RUN, JOURNAL),
-    "memory_bytes": Metric("most memory in use on any board", "bytes", STRETCH, MEMORY),
-    "least_free_memory_bytes": Metric("least free memory on any board", "bytes", RUN, MEMORY, HIGHER),
+    "journal_bytes": Metric("most data in any board's journal", "bytes", STRETCH, JOURNAL, grows=True),
+    "journal_fill_share": Metric("share of its journal that this data takes", "", RUN, JOURNAL, grows=True),
+    "memory_bytes": Metric("most memory in use on any board", "bytes", STRETCH, MEMORY, grows=True),
+    "least_free_memory_bytes": Metric("least free memory on any board", "bytes", RUN, MEMORY, HIGHER, grows=True),
     "proposal_to_prevote_ms": Metric("from a proposal to a board's first vote (prevote)", "ms", RUN, LATENCY),
     "prevote_to_precommit_ms": Metric("from a board's first vote to its second (precommit)", "ms", RUN, LATENCY),
     "precommit_to_decision_ms": Metric("from a board's second vote to its decision", "ms", RUN, LATENCY),
@@ -326,7 +338,8 @@ def find_metric(name: str) -> Metric | None:
         return metric or _find_whole_metric(name)
     sampled, luck = (metric.sampled, metric.tail_luck) if statistic[1] == "p90" else (EXTREME, EXTREME_LUCK)
     words, family = f"{statistic[1]} {metric.words}", metric.own_family
-    return Metric(words, metric.unit, sampled, metric.figure, part_of=whole_name, own_family=family, luck=luck)
+    tail = Metric(words, metric.unit, sampled, metric.figure, part_of=whole_name, own_family=family, luck=luck)
+    return replace(tail, grows=metric.grows, is_tail=True)
 
 
 def list_statistics(name: str) -> tuple[str, ...]:

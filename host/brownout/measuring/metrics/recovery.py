@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import Any
 
-from ...checkers.analysis.run.quiet_heals import list_measured_faults
+from ...checkers.analysis.run.quiet_heals import list_recovered_faults
 from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.service.waiting import LOG
 from ...checkers.analysis.stats.distribution import UNKNOWN_ERROR, Duration, round_error
@@ -51,7 +51,7 @@ def time_recoveries(run: Run) -> list[FaultRecovery]:
     meter = run.log or run.store
     recoveries = []
     for outage in sorted(
-        (outage for outage in list_measured_faults(run) if outage.until_ns is not None), key=run.date_end
+        (outage for outage in list_recovered_faults(run) if outage.until_ns is not None), key=run.date_end
     ):
         healed_ns = run.date_end(outage).at_ns
         first_decision_s, first_operation_s = (

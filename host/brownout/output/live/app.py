@@ -33,7 +33,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ...errors import RigError, UsageError
 from ...history.folder import REPORT, TRIALS_FOLDER
-from ...history.runs import summarize_campaigns
+from ...history.runs import has_outcome, summarize_campaigns
 from ..report import templates
 from . import guard, metrics
 from .comparing import build_comparison_context, manifest_grouping_keys
@@ -329,4 +329,4 @@ def _matches_filters(row: Mapping[str, Any], find: str, verdict: str) -> bool:
     """True if a run has that verdict, and each search word occurs in one of its columns."""
     names = ("name", "campaign", "seed", "firmware", "rung", "rig", "found")
     text = " ".join([*(str(row[name]) for name in names), *row["set"], row["failed_test"] or ""]).lower()
-    return verdict in ("", row["verdict"]) and all(word in text for word in find.lower().split())
+    return (not verdict or has_outcome(row, verdict)) and all(word in text for word in find.lower().split())

@@ -21,6 +21,7 @@ import duckdb
 
 from ...errors import UsageError
 from ...history.documents import read_manifest, read_plan, read_verdict, require_known_format
+from ...history.failed_test import read_failed_test
 from ...history.folder import (
     EVENTS,
     EVENTS_LIVE,
@@ -219,6 +220,8 @@ class RunFollower:
         contents = self._json_files[VERDICT].read_if_changed()
         if contents is not None:
             self.state.on_verdict(cast("VerdictDocument", contents))
+        if (failed_test := read_failed_test(self.folder)) is not None:
+            self.state.on_failed_test(failed_test.summary)
 
     def _merge_new_lines(self) -> Iterator[TimedLine]:
         """The new lines of all files in the order of time, so that a stored run reads like one that is going on."""

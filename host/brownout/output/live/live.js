@@ -29,7 +29,8 @@ const natural = (a, b) => a.localeCompare(b, "en", { numeric: true });
 const names = () => Object.keys(picture.boards).sort(natural);
 const inForce = () => Object.values(picture.faults).filter((fault) => ["applied", "proven", "unproven"].includes(fault.stage));
 const hasBegun = (fault) => fault.stage !== "to come";
-const nameFault = (fault) => `${fault.id} ${fault.kind.replaceAll("_", " ")}`;
+const markFurther = (fault) => fault.is_further ? " (further round)" : "";
+const nameFault = (fault) => `${fault.id} ${fault.kind.replaceAll("_", " ")}${markFurther(fault)}`;
 const elapsed = (s) => s < 600 ? `${s.toFixed(1)} s` : new Date(s * 1000).toISOString().slice(11, 19);
 const tellNews = ({ who, what, text }) => ({
   "none": "Nothing has happened yet.", "fault applied": `${text} began: ${who}`, "fault healed": `${text} ended`, "fault unproven": `${text} is not proven`,
@@ -194,11 +195,16 @@ const drawers = {
       seen("verdict").textContent = `${run.trials.so_far} so far`;
       seen("summary").textContent = `${run.trials.summary}\n${seen("summary").textContent}`;
     }
+    if (run.failed_test) {
+      seen("state").className = "verdict invalid";
+      seen("verdict").textContent = "test failed";
+      seen("summary").textContent = `${run.failed_test}\nBrownout's own checks: ${seen("summary").textContent}`;
+    }
     drawTrials(run);
     seen("summary").textContent = [seen("summary").textContent, ...run.remarks].join("\n");
     seen("judged").textContent = run.verdict || run.judged_s === null ? "" : `Judged until ${Math.max(0, run.judged_s).toFixed(0)} s, ${run.behind_s} s behind the run.`;
     seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on a ${run.rung || "–"} rig`;
-    document.title = `${run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;
+    document.title = `${run.failed_test ? "test failed" : run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;
     seen("name").textContent = run.name;
     if (!main.dataset.drawn && ["ended", "interrupted", "abandoned"].includes(run.state)) seen("delay").textContent = "The run was over when this page was opened.";
     fit();
@@ -211,7 +217,7 @@ const drawers = {
     const { firmware, run } = picture;
     main.dataset.subject = firmware ? "firmware" : "replicas";
     if (!firmware) return;
-    const going = ["starting", "running"].includes(run.state), faults = Object.values(picture.faults);
+    const going = ["starting", "running"].includes(run.state), faults = Object.values(picture.faults).filter((fault) => !fault.is_further);
     const element = (name, style, ...parts) => { const made = document.createElement(name); made.className = style; made.append(...parts); return made; };
     const figures = [...firmware.figures];
     if (!run.trials) figures.push({ value: `${faults.filter(hasBegun).length} of ${faults.length}`, words: "faults injected" });
@@ -311,12 +317,13 @@ const drawers = {
     const next = every.filter((fault) => !hasBegun(fault)).slice(0, 3), active = inForce();
     const faults = every.filter((fault) => every.length <= MOST_FAULTS || [latest, next, active].some((some) => some.includes(fault)));
     seen("some-faults").hidden = faults.length === every.length;
-    seen("some-faults").textContent = `Showing the latest and next of ${every.length} faults; the report lists them all.`;
+    seen("some-faults").textContent = `Showing the latest and next of ${every.filter((fault) => !fault.is_further).length} faults; the report lists them all.`;
+    seen("further-round").hidden = !every.some((fault) => fault.is_further);
     fill("faults", faults.map((fault) => {
       const row = document.createElement("tr");
       row.dataset.fault = fault.id;
       cell(row, fault.id);
-      cell(row, fault.kind + (fault.support ? ", " + fault.support : ""), "tight");
+      cell(row, fault.kind + markFurther(fault) + (fault.support ? ", " + fault.support : ""), "tight");
       cell(row, fault.targets || fault.select || "–");
       cell(row, fault.stage, "stage " + fault.stage.replace(" ", "-"));
       cell(row, fault.planned_ns === undefined ? `${fault.planned_s.toFixed(3)} s` : seconds(fault.planned_ns), "number tight");
@@ -349,7 +356,7 @@ const drawers = {
     while (points.length > 1800) picture.curves.delete(points.shift().second);
     const now = points.length ? points.at(-1).second + 1 : 0;
     const shades = Object.values(picture.faults).filter((fault) => fault.times.applied !== undefined).map((fault) => ({
-      from: since(fault.times.applied), to: fault.times.healed === undefined ? now : since(fault.times.healed), style: fault.dark ? "power" : "link", name: nameFault(fault),
+      from: since(fault.times.applied), to: fault.times.healed === undefined ? now : since(fault.times.healed), style: (fault.dark ? "power" : "link") + (fault.is_further ? " further" : ""), name: nameFault(fault),
     }));
     const going = picture.run.state === "running";
     if (going) points.splice(0, points.length - NEWEST_S);

@@ -110,6 +110,7 @@ class LiveState:
         self._sites: Sites | None = None
         self._routes: dict[str, str] = {}  # of the boards that have changed theirs since they booted
         self._planned_faults: dict[str, PlannedFault] = {}
+        self._further_ids: set[str] = set()
         self._open_fault_records: dict[str, list[FaultRecord]] = {}
         self._active_faults: dict[str, dict[str, Any]] = {}
         self._arrivals_by_boot: dict[tuple[str, int], BootArrivals] = {}
@@ -162,6 +163,7 @@ class LiveState:
         )
         self._dirty_sections.add("votes")
         # A fault of the further round may never come, so it is listed only once it has begun.
+        self._further_ids = {one["id"] for one in plan.get("further_faults", ())}
         self._planned_faults |= {one["id"]: PlannedFault.from_json(one) for one in plan.get("further_faults", ())}
         for entry in plan.get("faults", ()):
             fault = PlannedFault.from_json(entry)
@@ -181,6 +183,11 @@ class LiveState:
             )
             self._dirty_faults.add(fault.id)
         self._dirty_sections.add("run")
+
+    def on_failed_test(self, summary: str) -> None:
+        if self.run.get("failed_test") != summary:
+            self.run["failed_test"] = summary
+            self._dirty_sections.add("run")
 
     def on_verdict(self, verdict: VerdictDocument) -> None:
         self.run["verdict"] = verdict.get("verdict")
@@ -431,6 +438,8 @@ class LiveState:
         planned = vars(self._planned_faults[fault_id]) if fault_id in self._planned_faults else {}
         entry["targets"] = describe_affected_boards(planned, line["boards"], len(self.boards))
         entry["planned_ns"] = line["planned_ns"]
+        if fault_id in self._further_ids:
+            entry["is_further"] = True
         entry["times"] = {**entry["times"], stage: at_ns, **self._date_fault(line)}
         self._dirty_faults.add(fault_id)
         if self.firmware is not None and stage == FaultStage.APPLIED and "planned_s" in entry:
@@ -448,9 +457,8 @@ class LiveState:
         self.links = self._affected_links()
         self._dirty_sections.add("links")
         if self.firmware is None or stage in (FaultStage.APPLIED, FaultStage.UNPROVEN):  # an overnight run has hundreds
-            self._add_log_line(
-                entry["times"][stage], entry["targets"] or "rig", f"fault {stage}", f"{fault_id} {line['kind']}"
-            )
+            name = f"{fault_id} {line['kind']}" + " (further round)" * (fault_id in self._further_ids)
+            self._add_log_line(entry["times"][stage], entry["targets"] or "rig", f"fault {stage}", name)
 
     def _date_fault(self, line: Mapping[str, Any]) -> dict[str, int]:
         """When the fault really began and ended, as far as its records up to this one say."""

@@ -211,7 +211,8 @@ def _faults_table(live_state: LiveState) -> Table:
         stage = Text(fault["stage"], style=STAGE_COLOURS.get(fault["stage"], ""))
         times = [_format_campaign_time(live_state, fault["times"].get(name)) for name in ("applied", "healed")]
         boards = fault["targets"] or fault["select"] or ""
-        table.add_row(fault["id"], fault["kind"], Text(boards), stage, *times, fault.get("figures", ""))
+        kind = fault["kind"] + " (further round)" * bool(fault.get("is_further"))
+        table.add_row(fault["id"], kind, Text(boards), stage, *times, fault.get("figures", ""))
     return table
 
 

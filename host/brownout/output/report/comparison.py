@@ -114,8 +114,8 @@ def _draw_line(comparison: Mapping[str, Any], row: Row, scale: AxisScale, top: f
     def place(change: float) -> float:
         return scale(min(MAX_RATIO, max(MIN_RATIO, find_ratio(change))))
 
-    # A narrow page leaves out what has the class `id`.
-    label = Markup('{}: <tspan class="id">{}, </tspan>{}').format(
+    # A narrow page leaves out what has the class `id`. The values need the metric's name, and not that of its family.
+    label = Markup('<tspan class="id">{}: </tspan>{}, {}').format(
         name_family(comparison, row), name_row_in_words(comparison, row), format_sides(row)
     )
     parts = [svg.text(LEFT_GUTTER, top + 14, label, "name backed")]

@@ -25,7 +25,7 @@ from ...measuring.comparing.findings import (
 from ...measuring.comparing.limits import Row
 from ...measuring.metrics.metric_table import FAULT, RUN, STRETCH, find_metric
 from ...util.plurals import format_count, join_names
-from .convergence import NO_VALUE, Table, format_number, format_time, is_within_error, mark_figure
+from .convergence import NO_VALUE, Table, format_number, format_time, mark_figure
 from .cost_text import format_bytes
 
 HEADER = ("metric", "baseline", "candidate", "change", "95 % interval", "samples", "result")
@@ -126,10 +126,9 @@ def format_sides(row: Row) -> str:
 
 def has_percentage(row: Row) -> bool:
     """The ratio of a bound to anything says nothing, and neither does that of a value that may as well be zero."""
-    if row["shift"] is None or not row["before"]["typical"]:
+    if row["percent"] is None:
         return False
-    sides = row["before"], row["after"]
-    return not any(side["more_than"] or side.get("at_most") or is_within_error(side["typical"], side) for side in sides)
+    return not any(side["more_than"] or side.get("at_most") for side in (row["before"], row["after"]))
 
 
 def _format_percentages(row: Row, *keys: str, separator: str = " .. ") -> str:
@@ -269,7 +268,7 @@ def _name_undecided(comparison: Comparison, row: Row) -> str:
 
 def _describe_rest(comparison: Comparison, told_families: set[str]) -> list[AnswerLine]:
     rows = comparison["metrics"]
-    if rows and all(map(limits.is_unchanged, rows)):
+    if rows and all(limits.is_unchanged(row) and not row["doubt"] for row in rows):
         return [AnswerLine("the same", "every metric has the same values in the candidate as in the baseline")]
     names = {name_family(comparison, row) for row in rows if row["result"] == limits.NO_WORSE} - told_families
     return [AnswerLine(limits.NO_WORSE, join_names(sorted(names)))] if names else []

@@ -31,19 +31,22 @@ from ...measuring.metrics.fault_summary import (
     ONSET_DOWNTIME,
     RECOVERY,
     UNDER_LOAD,
+    group_by_kind,
     has_left_nobody_behind,
     is_part_figure,
     keeps_log,
+    list_own_faults,
     list_part_figures,
     rank_worst_first,
     read_figure,
+    select_samples,
     summarise_by_kind,
 )
 from ...measuring.metrics.figures import ALL_PHASES
 from ...util.plurals import format_count
 from . import svg
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
-from .timelines import draw_fault_shading, run_time_scale
+from .timelines import FURTHER_ROUND, draw_fault_shading, run_time_scale
 
 UNDER_LOAD_TEXT = "under load"  # in place of a catch-up that a request may have ended
 NO_VALUE, NOBODY_BEHIND = "–", "nobody behind"
@@ -75,6 +78,7 @@ MARK_MEANINGS = {
     r"[s%\d]\?": "? uncertain: events were lost, a time is unknown, or the bench was slow",
     r"[s?]\*": "* another fault came before it had ended",
     r"s \[\d": "[ ] the median's interval of 95 %",
+    rf"\({FURTHER_ROUND}|\d further": "further: repeated by Brownout after the campaign's own faults",
     rf"  {NO_VALUE}": f"{NO_VALUE} nothing to measure",
 }
 MIN_COUNTS = {"min": 1, "p50": 1, "p90": 10, "p99": 100, "max": 1}  # the 99th percentile of ten values is their maximum
@@ -254,8 +258,13 @@ def pick_shown_error(figure: Figures, statistic: str) -> int:
 
 
 def format_marks(figure: Figures, statistic: str) -> str:
-    """What a chart writes beside such a figure: only its marks, or all of it if it has an error to show."""
-    return format_figure(figure, statistic, 3) if pick_shown_error(figure, statistic) else mark_figure("", figure)
+    """What a chart writes beside such a figure: only its marks, or all of it if its error matters."""
+    return format_figure(figure, statistic, 3) if needs_value(figure, statistic) else mark_figure("", figure)
+
+
+def needs_value(figure: Figures, statistic: str) -> bool:
+    """Whether its marks alone would not say what is known of it."""
+    return bool(pick_shown_error(figure, statistic)) or is_only_bound(figure[statistic], figure)
 
 
 def _format_share(share: float | None, marks: Figures) -> str:
@@ -350,7 +359,8 @@ def add_part_columns(columns: Iterable[str], faults: Sequence[Figures]) -> list[
     if catch_ups and not any("own_catch_up" in row for row in faults):  # otherwise the store is a built-in one
         replacements["store catch-up"] = []
     if downtimes and not keeps_log(faults):
-        replacements |= {ONSET_DOWNTIME: [], "log downtime": downtimes}
+        replacements["log downtime"] = downtimes
+        replacements[ONSET_DOWNTIME] = [ONSET_DOWNTIME] if len(downtimes) == 1 else []
     elif downtimes:
         replacements["log downtime"] = ["log downtime", *downtimes]
     return [name for column in columns for name in replacements.get(column, [column])]
@@ -363,8 +373,21 @@ def choose_formatter(column: str) -> Callable[[Figures], str]:
     return FAULT_COLUMNS.get(column) or partial(_format_catch_up, figure=column)
 
 
+def mark_further_fault(row: Figures) -> str:
+    """What follows the name of a fault of the further round. Its figures depend on its length, so that is named."""
+    return f" ({FURTHER_ROUND}, {row['lasted_ms'] / 1000:.1f} s)" if row.get("is_further") else ""
+
+
+def format_coverage(rows: Sequence[Figures], figure: str, noun: str = "") -> str:
+    """How many of the campaign's faults a summary covers: `3 of 5`, or `0 of 1, and 1 further`."""
+    covered_rows = [sample.row for sample in select_samples(rows, figure)]
+    own_count = len(list_own_faults(covered_rows))
+    text = f"{own_count} of {len(list_own_faults(rows))}{noun}"
+    return text + (f", and {len(covered_rows) - own_count} further" if len(covered_rows) > own_count else "")
+
+
 def _label_fault(row: Figures) -> str:
-    label = f"{row['fault']} {row['kind']}" + (" again" if row.get("is_further") else "")
+    label = f"{row['fault']} {row['kind']}{mark_further_fault(row)}"
     return label + ("" if row.get("is_judged", True) else ", not judged")
 
 
@@ -374,23 +397,24 @@ def name_column(name: str, has_log: bool) -> str:
 
 
 def drop_gaps_between_requests(table: Table) -> Table:
-    """Leaves out each downtime that is only an upper bound in every row: no request has met an outage there."""
-    columns = zip(table.header, *table.rows, strict=True)
-    kept = [
-        (name, *cells)
-        for name, *cells in columns
-        if not (name in DOWNTIME_COLUMNS or name.startswith(DOWNTIME_OF))
-        or not all(cell.startswith(("≤", NO_VALUE)) for cell in cells)
-    ]
-    header, *rows = (list(row) for row in zip(*kept, strict=True))
+    """Leaves out each downtime that is only an upper bound in every row: no request has met an outage there.
+
+    If all are like that, the first one stays, since it still says that there was no long outage.
+    """
+    columns = list(zip(table.header, *table.rows, strict=True))
+    downtimes = [column for column in columns if column[0] in DOWNTIME_COLUMNS or column[0].startswith(DOWNTIME_OF)]
+    idle = [column for column in downtimes if all(cell.startswith(("≤", NO_VALUE)) for cell in column[1:])]
+    dropped = idle[1:] if idle == downtimes else idle
+    header, *rows = (list(row) for row in zip(*(column for column in columns if column not in dropped), strict=True))
     return Table(header, rows if len(header) > 1 else [])
 
 
 def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tuple(FIGURES)) -> Table:
     """One row for each kind of fault and each figure that it has. No rows if there are few faults."""
     summaries = summarise_by_kind(faults) if has_many_faults(faults) else {}
+    rows_by_kind = group_by_kind(faults)
     rows = [
-        [f"{kind}: {name_column(name, keeps_log(faults))}", f"{summary[name]['count']} of {summary['count']}"]
+        [f"{kind}: {name_column(name, keeps_log(faults))}", format_coverage(rows_by_kind[kind], name)]
         + [format_statistic(summary[name], statistic) for statistic in ("p50", "p99", "max")]
         + [str(summary[name]["states"].get(state, NO_VALUE)) for state in COUNTED_STATES]
         + [format_median_interval(summary[name]) or NO_VALUE]
@@ -404,9 +428,12 @@ def fault_kind_table(faults: Sequence[Figures], figure_names: Sequence[str] = tu
 
 
 def period_table(overall: Figures, faults: Sequence[Figures]) -> Table:
-    """One row for the whole run, and three for each fault."""
+    """One row for the whole run, and three for each fault of the campaign."""
     labelled = [
-        (f"{phase} {row['fault']} {row['kind']}", row[phase]) for row in faults for phase in ALL_PHASES if phase in row
+        (f"{phase} {row['fault']} {row['kind']}", row[phase])
+        for row in list_own_faults(faults)
+        for phase in ALL_PHASES
+        if phase in row
     ]
     columns = {name_column(name, overall.get("has_log", True)): cell for name, cell in PERIOD_COLUMNS.items()}
     if list_part_figures(faults, DOWNTIME_OF):

@@ -158,7 +158,8 @@ class Diagram {
       const start = Math.max(this.gutter, this.x(began)), end = Math.min(this.width - 8, this.x(fault.healed ?? this.data.ended_us));
       for (const board of hit) {
         const y = this.y(board) - LANE / 2;
-        if (end > start && fault.applied !== null) pen.box(start, y + 1, end - start, LANE - 2, color("--" + fault.shade), 0.25);
+        if (end > start && fault.applied !== null) pen.box(start, y + 1, end - start, LANE - 2, color("--" + fault.shade), fault.further ? 0.08 : 0.25);
+        for (let x = start; fault.further && x < end; x += 6) for (const edge of [y + 1, y + LANE - 1]) pen.line(x, edge, Math.min(x + 3, end), edge, color("--muted"));
         if (fault.planned !== null && this.x(fault.planned) >= this.gutter) pen.line(this.x(fault.planned), y + 4, Math.max(this.x(fault.planned), start), y + 4, color("--muted"));
         if (fault.proven !== null && this.x(fault.proven) >= this.gutter) pen.line(this.x(fault.proven), y + 1, this.x(fault.proven), y + LANE - 1, color("--" + fault.shade), 2);
       }

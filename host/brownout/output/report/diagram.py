@@ -170,6 +170,7 @@ def _fault_to_json(row: Mapping[str, Any], board_indexes: Mapping[str, int]) -> 
         "id": row["id"],
         "kind": row["kind"],
         "shade": fault_css_class(row["kind"]),
+        "further": row["is_further"],
         "boards": [board_indexes[name] for name in row["boards"] if name in board_indexes],
         **{stage: None if at_ns is None else at_ns // 1000 for stage, at_ns in times.items()},
     }

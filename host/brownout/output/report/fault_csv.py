@@ -11,10 +11,12 @@ from ...checkers.analysis.run.run import Run
 from ...checkers.analysis.stats.distribution import TOUCHED_BY_KEY
 from ...history.study_folder import FAULTS_CSV, write_table
 from ...measuring.metrics.fault_summary import (
+    CUT_SHORT,
     CUT_SHORT_KEY,
     FIGURES,
     LEADERLESS,
     MAIN_FIGURES,
+    MEASURED,
     NOT_JUDGED,
     ONSET_DOWNTIME,
     RECOVERY,
@@ -24,11 +26,13 @@ from ...measuring.metrics.fault_summary import (
     name_key,
     read_figure,
     read_state,
+    select_samples,
 )
 from .timelines import fault_rows
 
 MAIN_COLUMNS = [f"{name_key(name)}_ms" for name in MAIN_FIGURES]
 ERROR_COLUMNS = {column: f"{column.removesuffix('_ms')}_error_ms" for column in MAIN_COLUMNS}
+NOT_USED = "not_used"
 MARKS = ("more_than", "uncertain", "at_most")
 LATER_COLUMNS = ("boot_ms", "join_ms", "is_judged")  # these come later, so that the others keep their places
 FURTHER_COLUMNS = [f"{name_key(name)}_ms" for name in FIGURES if name not in MAIN_FIGURES]
@@ -56,7 +60,8 @@ def list_fault_columns(lines: Iterable[Mapping[str, Any]], *, has_names: bool) -
     # The newer figures come last, so that the columns of earlier releases keep their places.
     prefixes = name_key(LEADERLESS), name_key(ONSET_DOWNTIME)
     columns.sort(key=lambda column: [column.startswith(prefix) for prefix in prefixes])
-    return list(dict.fromkeys([*columns, "is_quiet", *(column for line in lines for column in line)]))
+    of_parts = (column for line in lines for column in line if column != "is_further")
+    return list(dict.fromkeys([*columns, "is_quiet", *of_parts, "is_further"]))
 
 
 def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str, Any]]:
@@ -65,19 +70,29 @@ def list_fault_lines(run: Run, figure_rows: Sequence[FaultRow]) -> list[dict[str
     own_names = run.history.manifest.get("own_names", {})
     lines = []
     for fault in fault_rows(run):
-        if fault["id"] in run.further_ids and fault["id"] not in figures_by_fault:
-            continue  # it was only judged
         line = {"fault": fault["id"], "kind": fault["kind"], "boards": " ".join(fault["boards"])}
         if own_names:
             line["names"] = ", ".join(own_names.get(board, board) for board in fault["boards"])
         line["is_proven"] = "true" if fault["proven_ns"] is not None and not fault["unproven"] else "false"
         line["is_judged"] = "true" if figures_by_fault.get(fault["id"], {}).get("is_judged") else "false"
+        line["is_further"] = "true" if fault["is_further"] else "false"
         line |= dict.fromkeys(STATE_COLUMNS.values(), NOT_JUDGED)
         if fault["id"] in figures_by_fault:
             line["applied_s"] = round(run.since_s(fault["applied_ns"]), 3)
             line |= _read_figures(figures_by_fault[fault["id"]])
         lines.append(line)
+    _mark_unused_figures(lines, figure_rows)
     return lines
+
+
+def _mark_unused_figures(lines: Sequence[dict[str, Any]], figure_rows: Sequence[FaultRow]) -> None:
+    """Whether a figure is a sample may depend on other faults. The file says so, so that it yields every summary."""
+    for figure in (*FIGURES, *list_part_figures(figure_rows)):
+        column = f"{name_key(figure)}_state"
+        sampled_ids = {sample.row["fault"] for sample in select_samples(figure_rows, figure)}
+        for line in lines:
+            if line.get(column) in (MEASURED, CUT_SHORT) and line["fault"] not in sampled_ids:
+                line[column] = NOT_USED
 
 
 def _read_figures(figures: FaultRow) -> dict[str, Any]:

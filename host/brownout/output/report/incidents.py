@@ -12,13 +12,16 @@ from typing import Any
 from ...checkers.evidence import MAX_LISTED_FINDINGS
 from ...history.stored_sentences import read_finding
 from ...history.types import NOT_TESTED, check_status
+from ...measuring.metrics.fault_summary import FaultRow
 from .convergence import format_time
+from .outage_text import list_shown_downtimes
 
 NUMBER_PATTERN = re.compile(r"0x[0-9a-f]+|\d+(?:\.\d+)?", re.IGNORECASE)
 
+LONGEST_DOWNTIME_KEY = "liveness", "longest_downtime"
 # (check, metric) -> its words, for boards that share a state or have a leader
 TIME_LABELS = {
-    ("liveness", "longest_downtime"): "longest downtime",
+    LONGEST_DOWNTIME_KEY: "longest downtime",
     ("agreement", "longest_spread"): "longest spread",
     ("agreement", "longest_catch_up"): "longest catch-up",
     ("agreement", "longest_difference"): "longest difference",
@@ -29,7 +32,7 @@ SURVIVED_LABEL = "outages survived"
 CheckJson = Mapping[str, Any]
 
 
-def headline_metrics(checks: Sequence[CheckJson]) -> list[dict[str, str]]:
+def headline_metrics(checks: Sequence[CheckJson], faults: Sequence[FaultRow] = ()) -> list[dict[str, str]]:
     """Returns the `value`, `words` and `style` of each figure that these checks provide."""
     checks_by_name = {check["name"]: check for check in checks}
     recovery_metrics, durability_metrics = (
@@ -47,13 +50,16 @@ def headline_metrics(checks: Sequence[CheckJson]) -> list[dict[str, str]]:
     if "crashes" in checks_by_name and check_status(checks_by_name["crashes"]) != NOT_TESTED:
         count = len(list_findings(checks_by_name["crashes"]))
         headlines.append((format_finding_count(count), "crash" if count == 1 else "crashes", count > 0))
-    headlines += [(text, label, text.startswith(">")) for label, text in list_headline_times(checks)]
+    headlines += [(text, label, text.startswith(">")) for label, text in list_headline_times(checks, faults)]
     return [{"value": value, "words": label, "style": "alarm" if is_bad else ""} for value, label, is_bad in headlines]
 
 
-def list_headline_times(checks: Sequence[CheckJson]) -> list[tuple[str, str]]:
-    """Returns (words, value) for each of TIME_LABELS that was measured."""
+def list_headline_times(checks: Sequence[CheckJson], faults: Sequence[FaultRow] = ()) -> list[tuple[str, str]]:
+    """Returns (words, value) for each of TIME_LABELS that was measured. faults: the rows of the table beneath."""
     metrics = {(check["name"], name): value for check in checks for name, value in check.get("metrics", {}).items()}
+    if LONGEST_DOWNTIME_KEY in metrics:  # the check leaves out the further round
+        downtimes = [downtime for _row, downtime in list_shown_downtimes(faults, ["log downtime"])]
+        metrics[LONGEST_DOWNTIME_KEY] = max([*downtimes, metrics[LONGEST_DOWNTIME_KEY]], key=lambda time: time["ms"])
     return [(label, format_time(metrics[key])) for key, label in TIME_LABELS.items() if key in metrics]
 
 

@@ -18,7 +18,8 @@ def describe_run(
     run: Run, faults: Sequence[Mapping[str, Any]], decided_height_count: int, coverage: Mapping[str, Any]
 ) -> str:
     """faults: the result of `timelines.fault_rows`. coverage: that of the verdict."""
-    applied_kinds = [fault["kind"].replace("_", " ") for fault in faults if fault["applied_ns"] is not None]
+    own_faults = (fault for fault in faults if fault["applied_ns"] is not None and not fault["is_further"])
+    applied_kinds = [fault["kind"].replace("_", " ") for fault in own_faults]
     subject = format_count(len(run.boards), "board") if len(run.boards) != 1 else "One board"
     opening = (
         f"{subject} went through {_describe_fault_kinds(applied_kinds)}"
@@ -42,6 +43,19 @@ def describe_run(
     if results:
         parts.append(", and ".join(results))
     return "; ".join(parts) + "."
+
+
+def describe_further_round(faults: Sequence[Mapping[str, Any]]) -> str:
+    """Says which faults are not the campaign's, and why they came. Empty if the run had no further round."""
+    ids = [fault["id"] for fault in faults if fault["is_further"]]
+    if not ids:
+        return ""
+    subject = f"{ids[0]} is" if len(ids) == 1 else f"{ids[0]} {'and' if len(ids) == 2 else 'to'} {ids[-1]} are"
+    return (
+        f"{subject} not the campaign's, and not counted among its faults. In this further round, Brownout repeats each"
+        " kind of fault at the end, to see it healed both with busy clients, which shows the downtime, and with silent"
+        " ones, which shows the recovery. Charts draw these faults with a dashed outline."
+    )
 
 
 def _describe_fault_kinds(kinds: Sequence[str]) -> str:

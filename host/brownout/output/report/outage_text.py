@@ -2,36 +2,60 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ...checkers.analysis.service.waiting import DOWNTIME_OF, LOG, NOTABLE_OUTAGE_NS
-from ...checkers.analysis.stats.distribution import duration_to_json
-from ...measuring.metrics.fault_figures import DOWNTIMES
-from ...measuring.metrics.fault_summary import list_part_figures, read_sample
+from ...measuring.metrics.fault_summary import (
+    DOWNTIME_FIGURES,
+    NOT_JUDGED,
+    DurationJson,
+    FaultRow,
+    list_own_faults,
+    read_figure,
+    read_state,
+)
 from ...util.plurals import format_count
-from .convergence import format_time
+from .convergence import add_part_columns, format_time, is_within_error
 from .recovery_text import name_fault
 
 
 def list_outage_sentences(metrics: Mapping[str, Any]) -> list[str]:
-    return list(filter(None, (_describe_outages_of_faults(metrics), describe_outages_without_fault(metrics))))
+    sentences = _describe_outages_of_faults(metrics.get("faults", ())), describe_outages_without_fault(metrics)
+    return list(filter(None, sentences))
 
 
-def _describe_outages_of_faults(metrics: Mapping[str, Any]) -> str:
+def list_shown_downtimes(
+    rows: Sequence[FaultRow], columns: Sequence[str] = DOWNTIME_FIGURES
+) -> list[tuple[FaultRow, DurationJson]]:
+    """The judged downtimes in the table of these faults, except for those that it shows as upper bounds."""
+    return [
+        (row, downtime)
+        for figure in add_part_columns(columns, rows)
+        for row in rows
+        if (downtime := read_figure(row, figure)) and read_state(row, figure) != NOT_JUDGED
+        if downtime["more_than"] or not is_within_error(downtime["ms"], downtime)
+    ]
+
+
+def _describe_outages_of_faults(rows: Sequence[FaultRow]) -> str:
     """A sentence on the faults that surely caused more than an ordinary wait; empty if none did."""
-    rows, outages = metrics.get("faults", ()), []
-    for row in rows:
-        figures = *DOWNTIMES.values(), *list_part_figures([row], DOWNTIME_OF)
-        samples = filter(None, (read_sample(row, figure) for figure in figures))
-        notable = [sample for sample in samples if (sample.ms - sample.error_ms) * 1e6 >= NOTABLE_OUTAGE_NS]
-        outages += [(max(notable), row)] if notable else []
-    if not outages:
+    downtimes = list_shown_downtimes(rows)
+    notable_rows = {
+        row["fault"]: row
+        for row, downtime in downtimes
+        if (downtime["ms"] - downtime.get("error_ms", 0.0)) * 1e6 >= NOTABLE_OUTAGE_NS
+    }
+    if not notable_rows:
         return ""
-    longest, row = max(outages, key=lambda outage: outage[0].ms)
+    own_count = len(list_own_faults(notable_rows.values()))
+    counts = [f"{own_count} of {format_count(len(list_own_faults(rows)), 'fault')}"] if own_count else []
+    if further_count := len(notable_rows) - own_count:
+        counts.append(f"{format_count(further_count, 'repetition')} in the further round")
+    row, longest = max(downtimes, key=lambda entry: entry[1]["ms"])
     return (
-        f"Clients met an outage during or after {len(outages)} of {format_count(len(rows), 'fault')}."
-        f" The longest downtime was {format_time(duration_to_json(longest))}, for {name_fault(row)}."
+        f"Clients met an outage during or after {', and '.join(counts)}."
+        f" The longest downtime was {format_time(longest)}, for {name_fault(row)}."
     )
 
 

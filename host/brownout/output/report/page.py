@@ -33,7 +33,7 @@ from .consoles import console_excerpts
 from .cost_text import describe_degradations, describe_spending
 from .fault_sections import create_fault_linker, list_fault_sections
 from .mishaps import describe_judged_share, mishap_table
-from .narrative import describe_run
+from .narrative import describe_further_round, describe_run
 
 VERDICT_ORDER = {"invalid": 0, "unknown": 1, "valid": 2}
 VERDICT_SENTENCES = {
@@ -84,6 +84,7 @@ def render_run_page(
         "statistic": convergence.format_statistic,
     }
     costs = verdict.get("metrics", {}).get("costs")
+    summary = describe_verdict(verdict, run.manifest.expects, faults)
     return environment.get_template(template.name).render(
         folder=shlex.quote(str(folder.absolute())),  # absolute, since the reader's working directory is unknown
         again=rerun_command.command_for_run(folder),
@@ -91,10 +92,11 @@ def render_run_page(
         failed_test=read_failed_test(folder),
         verdict=verdict,
         checks=checks,
-        outage_sentences=outage_text.list_outage_sentences(verdict.get("metrics", {})),
+        outage_sentences=map(clock.restate_moments, outage_text.list_outage_sentences(verdict.get("metrics", {}))),
+        further_round=describe_further_round(faults),
         decay_remarks=describe_degradations(verdict),
         spending=describe_spending(costs),
-        summary=describe_verdict(verdict, run.manifest.expects) + MOCK_BENCH_SENTENCE * run.manifest.is_mock_bench,
+        summary=summary + MOCK_BENCH_SENTENCE * run.manifest.is_mock_bench,
         story=describe_run(run, faults, decided_height_count, verdict.get("coverage", {})),
         consoles=console_excerpts(run, failed_check_evidence(checks), folder),
         judged_text=describe_judged_share(verdict),
@@ -122,7 +124,6 @@ def build_story_context(story: Story | None, folder: Path) -> dict[str, Any] | N
     )
     legend += [", ".join(f"{name} is {value}" for value, name in story.names.hashes.items())] * bool(story.names.hashes)
     legend += ["T1, T2 and so on are logical stamps, the oldest first"] * bool(story.names.stamps)
-    legend += [f"Times of day are {story.clock.zone}"] * (story.clock.zero_unix_s is not None)
     commands = list_next_commands(story, folder.absolute())
     if again := rerun_command.command_for_run(folder, outage=story.outage):
         commands["run again"] = again
@@ -155,14 +156,19 @@ def format_value_briefly(value: Any) -> str:
     return str(value)
 
 
-def describe_verdict(verdict: VerdictDocument, expected_failures: Sequence[str] = ()) -> str:
-    """The verdict as a sentence."""
+def describe_verdict(
+    verdict: VerdictDocument, expected_failures: Sequence[str] = (), faults: Sequence[Mapping[str, Any]] = ()
+) -> str:
+    """The verdict as a sentence. faults: the result of `timelines.fault_rows`."""
     sentence = VERDICT_SENTENCES.get(str(verdict.get("verdict")), "")
     if verdict.get("verdict") == "valid" and describe_judged_share(verdict):
         sentence = "Every check that had something to test passed, in the part of the run that could be judged."
     not_valid = [check for check in verdict.get("checks", ()) if check["verdict"] != "valid"]
     if [check["name"] for check in not_valid] == ["faults"]:
         proven_count, planned_count = (not_valid[0].get("metrics", {}).get(name, 0) for name in ("proven", "planned"))
+        further_faults = [fault for fault in faults if fault["is_further"]]
+        planned_count -= len(further_faults)
+        proven_count -= sum(not fault["unproven"] for fault in further_faults)
         if MAX_FAULTS_IN_ORDER < proven_count < planned_count:
             sentence = (
                 f"Every check of the boards passed, but only {proven_count} of {planned_count} faults are proven."

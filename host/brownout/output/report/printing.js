@@ -1,4 +1,4 @@
-// Prepares the page for paper, and puts it back afterwards: the light theme, all sections open, and a fixed width.
+// Prepares the page for paper, and puts it back afterwards: the light theme and a fixed width. Folded sections stay folded.
 // A browser draws no frame before it prints. So the scripts that fit or draw something do it on `layoutchange`, at once.
 "use strict";
 {
@@ -6,8 +6,7 @@
   let earlier = null;
 
   addEventListener("beforeprint", () => {
-    earlier ??= { theme: root.dataset.theme, folded: [...document.querySelectorAll("details:not([open])")] };
-    for (const part of earlier.folded) part.open = true;
+    earlier ??= { theme: root.dataset.theme };
     root.dataset.theme = "light";
     root.classList.add("printing");
     document.dispatchEvent(new Event("layoutchange"));
@@ -15,7 +14,6 @@
 
   addEventListener("afterprint", () => {
     if (!earlier) return;
-    for (const part of earlier.folded) part.open = false;
     if (earlier.theme) root.dataset.theme = earlier.theme; else delete root.dataset.theme;
     root.classList.remove("printing");
     earlier = null;

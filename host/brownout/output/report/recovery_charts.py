@@ -24,6 +24,7 @@ from ...measuring.metrics.fault_summary import (
     UNDER_LOAD,
     FaultRow,
     group_by_kind,
+    list_own_faults,
     list_samples,
     list_slowest,
     read_sample,
@@ -33,7 +34,7 @@ from ...measuring.metrics.fault_summary import (
 from ...util.plurals import format_count
 from . import recovery_text, svg, timelines
 from .chart_files import BOX, DOT, LINE, Chart, Legend
-from .convergence import format_ms, format_statistic
+from .convergence import format_coverage, format_ms, format_statistic, is_within_error
 from .curves import CURVE_STYLES
 from .remarks import list_remarks
 from .svg import CHART_WIDTH, LEFT_GUTTER, RIGHT_MARGIN, AxisScale
@@ -48,12 +49,14 @@ BAR_ROW_HEIGHT, BAR_HEIGHT = 36.0, 14.0  # a row has its numbers above its bar, 
 LAG_STYLES = {"store": "first", "log": "second"}
 LAG_NOTE = (
     "Each line is the age of the oldest update that the board lacks; the height of a lane is given at the top."
-    " Shaded: the fault."
+    " Shaded: the end of the fault, on the boards that it hit."
 )
 LOWER_BOUND, UPPER_BOUND, UNCERTAIN = "at least", "at most", "uncertain"
 # The paths around a point whose time is not exact: two arrowheads, and a cross.
 MARK_PATHS = {LOWER_BOUND: "m-4 3l4-6l4 6", UPPER_BOUND: "m-4-3l4 6l4-6", UNCERTAIN: "m-3-3l6 6m0-6l-6 6"}
 MARKED_POINT = Markup('<path d="M{} {}{}" class="{} bound">{}</path>')
+FURTHER_RING = Markup('<circle cx="{}" cy="{}" r="{}" class="further"/>')
+CASE_LEAD_SHARE = 0.25  # of a recovery; its picture begins so long before the fault's end
 
 
 def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, Any] | None:
@@ -82,7 +85,7 @@ def build_recovery_context(run: Run, metrics: Mapping[str, Any]) -> dict[str, An
         "cases": [
             Chart(
                 recovery_text.describe_case(row, format_moment),
-                draw_case(run, scale, row, case),
+                draw_case(scale, row, case),
                 part_legend + lag_legend,
                 LAG_NOTE,
             )
@@ -110,7 +113,8 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
     factors = (1, 2, 5) if y_scale.high < 200 * low_ms else (1,)
     ticks = [factor * 10**power for power in range(9) for factor in factors]
     ticks = [tick for tick in ticks if y_scale.low <= tick <= y_scale.high]
-    states = [state for state in UNSAMPLED_ROWS if any(read_state(row, RECOVERY) == state for row in rows)]
+    own_rows = list_own_faults(rows)
+    states = [state for state in UNSAMPLED_ROWS if any(read_state(row, RECOVERY) == state for row in own_rows)]
     bottom = BOTTOM + (6 + ROW_HEIGHT * len(states) if states else 0)
     parts = [svg.time_axis(scale, TOP, bottom), svg.horizontal_grid(y_scale, ticks, timelines.format_milliseconds)]
 
@@ -122,7 +126,7 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
     for index, state in enumerate(states):
         y = BOTTOM + ROW_HEIGHT * (index + 1)
         parts.append(svg.text(LEFT_GUTTER - 8, y + 4, UNSAMPLED_ROWS[state], "tick small", "end"))
-        for kind, kind_rows in group_by_kind(row for row in rows if read_state(row, RECOVERY) == state).items():
+        for kind, kind_rows in group_by_kind(row for row in own_rows if read_state(row, RECOVERY) == state).items():
             parts.append(svg.dot_row(map(place, kind_rows), y, radius * 0.7, f"point {styles[kind]}"))
 
     for row, sample in samples:
@@ -134,6 +138,7 @@ def draw_recoveries(rows: Sequence[FaultRow], scale: AxisScale, styles: Mapping[
             parts.append(svg.line(place(row), low_y, place(row), high_y, f"error {styles[row['kind']]}"))
         point = _draw_point(place(row), y_scale(sample.ms), radius, style, title, _name_mark(sample))
         parts.append(svg.link_to_fault(row["fault"], point))
+        parts += [FURTHER_RING.format(place(row), y_scale(sample.ms), 7)] if row.get("is_further") else []
 
     for kind, kind_rows in group_by_kind(row for row, _ in samples).items():
         medians = _follow_median([(place(row), sample.ms) for row, sample in samples if row["kind"] == kind])
@@ -152,7 +157,9 @@ def _name_mark(sample: Duration) -> str:
     """A key of MARK_PATHS, or nothing if the time has no mark."""
     if sample.is_unfinished:
         return LOWER_BOUND
-    return UNCERTAIN if sample.is_uncertain else UPPER_BOUND if sample.is_upper_bound else ""
+    if sample.is_uncertain:
+        return UNCERTAIN
+    return UPPER_BOUND if sample.is_upper_bound or is_within_error(sample.ms, sample.to_json()) else ""
 
 
 def _list_point_legend(rows: Sequence[FaultRow], styles: Mapping[str, str]) -> Legend:
@@ -162,6 +169,8 @@ def _list_point_legend(rows: Sequence[FaultRow], styles: Mapping[str, str]) -> L
     legend += [(_draw_point(11, 6, 0, "point seventh", "", mark), mark) for mark in MARK_PATHS if mark in marks]
     if any(does_error_matter(sample.ms, sample.error_ms) for sample in samples):
         legend.append((svg.line(11, 0, 11, 12, "error seventh"), "error"))
+    if any(row.get("is_further") and read_sample(row, RECOVERY) for row in rows):
+        legend.append((FURTHER_RING.format(11, 6, 5), timelines.FURTHER_ROUND))
     return legend
 
 
@@ -191,7 +200,7 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
     for kind, kind_rows in group_by_kind(rows).items():
         recoveries = [row[RECOVERY] for row in kind_rows if read_state(row, RECOVERY) == MEASURED]
         parts_ms = {part: median(one[part] for one in recoveries) for part in RECOVERY_PARTS if recoveries}
-        bars.append((kind, parts_ms, summarise_figure(kind_rows, RECOVERY), len(kind_rows)))
+        bars.append((kind, parts_ms, summarise_figure(kind_rows, RECOVERY), kind_rows))
     longest_ms = max(sum(parts_ms.values()) for _, parts_ms, *_ in bars)
     if not longest_ms:
         return None
@@ -199,7 +208,7 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
     bottom = BAR_ROW_HEIGHT * len(bars)
     unit, unit_ms = ("s", 1000) if longest_ms >= 2000 else ("ms", 1)
     parts = [svg.vertical_grid(scale.convert(0, unit_ms), 0, bottom, unit, 6)]
-    for index, (kind, parts_ms, summary, fault_count) in enumerate(bars):
+    for index, (kind, parts_ms, summary, kind_rows) in enumerate(bars):
         y, from_ms = BAR_ROW_HEIGHT * index, 0.0
         parts.append(svg.text(LEFT_GUTTER - 8, y + 29, recovery_text.name_kind(kind), "name", "end"))
         for part, part_ms in parts_ms.items():
@@ -207,10 +216,10 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
             from_ms += part_ms
             if part_ms:
                 parts.append(svg.rectangle(x, y + 18, scale(from_ms) - x, BAR_HEIGHT, PART_STYLES[part], title))
-        label = f"nothing to measure in {format_count(fault_count, 'fault')}"
+        label = f"nothing to measure in {format_count(len(list_own_faults(kind_rows)), 'fault')}"
         if summary["count"]:
             label = f"median {format_statistic(summary, 'p50')}, longest {format_statistic(summary, 'max')}"
-            label += f" ({summary['count']} of {fault_count} faults)"
+            label += f" ({format_coverage(kind_rows, RECOVERY, ' faults')})"
         parts.append(svg.text(LEFT_GUTTER, y + 14, label, "label"))
     return svg.chart(bottom + 22, "The parts of the recovery after each kind of fault", parts)
 
@@ -218,16 +227,17 @@ def draw_parts(rows: Sequence[FaultRow]) -> Markup | None:
 # One case.
 
 
-def draw_case(run: Run, whole: AxisScale, row: FaultRow, case: Mapping[str, Any]) -> Markup:
-    """Each board's lag from the fault's beginning until the boards agreed. case: as slow_cases.py has noted it."""
+def draw_case(whole: AxisScale, row: FaultRow, case: Mapping[str, Any]) -> Markup:
+    """Each board's lag from just before the fault's end until the boards agreed. case: as slow_cases.py noted it."""
     released_s, agreed_s = whole.zero + row["released_s"], whole.zero + row["released_s"] + case["ms"] / 1000
-    margin_s = 0.04 * (agreed_s - whole.zero - row["began_s"])
-    scale = whole.between(whole.zero + row["began_s"] - margin_s, agreed_s + margin_s)
+    began_s, recovery_s = whole.zero + row["began_s"], agreed_s - released_s
+    scale = whole.between(released_s - CASE_LEAD_SHARE * recovery_s, agreed_s + 0.04 * recovery_s)
+    first_s = scale.low - whole.zero
     lags = [lag for states in case["lags_s"].values() for state_lags in states.values() for lag in state_lags]
     peak_s = max([0.001, *(until_s - written_s for _, until_s, written_s in lags)])
     lane_height, top = 22.0, 28.0
     bottom = top + lane_height * len(case["lags_s"])
-    parts = [timelines.draw_fault_shading(run, scale, top - 10, bottom), svg.time_axis(scale, top - 10, bottom)]
+    parts = [svg.time_axis(scale, top - 10, bottom)]
     parts.append(svg.text(LEFT_GUTTER - 10, top - 1, format_ms(1000 * peak_s), "tick", "end"))
 
     from_s = released_s
@@ -241,11 +251,18 @@ def draw_case(run: Run, whole: AxisScale, row: FaultRow, case: Mapping[str, Any]
     for index, (board, states) in enumerate(case["lags_s"].items()):
         baseline = top + lane_height * (index + 1)
         y_scale = AxisScale(0, peak_s, baseline, baseline - lane_height + 2)
+        if board in row["boards"] or not row["boards"]:
+            style = f"shade {timelines.fault_css_class(row['kind'])}" + " further" * bool(row.get("is_further"))
+            x, width = scale(began_s), scale(released_s) - scale(began_s)
+            title = recovery_text.name_fault(row)
+            shade = svg.rectangle(x, baseline - lane_height + 1, width, lane_height - 1, style, title)
+            parts.append(svg.link_to_fault(row["fault"], shade))
         parts.append(svg.line(LEFT_GUTTER, baseline, CHART_WIDTH - RIGHT_MARGIN, baseline, "rule"))
         parts.append(svg.text(LEFT_GUTTER - 10, baseline - 1, board, "name", "end"))
         for name, state_lags in states.items():
             corners = []
-            for start_s, until_s, written_s in state_lags:
+            for lag_from_s, until_s, written_s in (lag for lag in state_lags if lag[1] > first_s):
+                start_s = max(lag_from_s, first_s)
                 corners += [(start_s, 0), (start_s, start_s - written_s), (until_s, until_s - written_s), (until_s, 0)]
             points = [(scale(whole.zero + at_s), y_scale(lag_s)) for at_s, lag_s in corners]
             parts.append(svg.polyline(points, f"curve thin {LAG_STYLES[name]}", f"{board}, {name}"))

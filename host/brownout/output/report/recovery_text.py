@@ -21,6 +21,7 @@ from ...measuring.metrics.fault_summary import (
     FaultRow,
     group_by_kind,
     keeps_log,
+    list_own_faults,
     name_longest_part,
     read_sample,
     read_state,
@@ -31,10 +32,12 @@ from .convergence import (
     NO_VALUE,
     Table,
     add_part_columns,
+    format_coverage,
     format_median_interval,
     format_ms,
     format_statistic,
     format_time,
+    mark_further_fault,
     name_column,
 )
 
@@ -50,7 +53,8 @@ def name_kind(kind: str) -> str:
 def name_fault(row: FaultRow) -> str:
     """`f12 split (ring)`."""
     shape = row["parameters"].get("shape")
-    return f"{row['fault']} {name_kind(row['kind'])}" + (f" ({shape})" if shape not in (None, "groups") else "")
+    shape_text = f" ({shape})" if shape not in (None, "groups") else ""
+    return f"{row['fault']} {name_kind(row['kind'])}{shape_text}{mark_further_fault(row)}"
 
 
 def format_recovery(row: FaultRow) -> str:
@@ -74,20 +78,25 @@ def describe_typical_recovery(rows: Sequence[FaultRow]) -> str:
     summary = summarise_figure(rows, RECOVERY)
     counts = summary["states"]
     left_out = [f"{counts[state]} {words}" for state, words in UNSAMPLED_WORDS.items() if state in counts]
+    fault_count = len(list_own_faults(rows))
     if not summary["count"]:
-        return f"No recovery could be measured. Of {len(rows)} faults, {' and '.join(left_out)}."
+        return f"No recovery could be measured. Of {fault_count} faults, {' and '.join(left_out)}."
+    covered_count = counts.get(MEASURED, 0) + counts.get(CUT_SHORT, 0)
     text = (
         f"The boards agreed again in a median of {_list_medians_by_kind(rows)};"
-        f" the longest took {format_statistic(summary, 'max')}. That covers {summary['count']} of {len(rows)} faults"
+        f" the longest took {format_statistic(summary, 'max')}. That covers {covered_count} of {fault_count} faults"
     )
     if CUT_SHORT in counts:
         text += f", {counts[CUT_SHORT]} of them cut short by the next"
+    if further_count := summary["count"] - covered_count:
+        text += f", and {further_count} of the further round"
     return text + "".join(f"; {clause}" for clause in left_out) + "."
 
 
 def explain_untested_recovery(rows: Sequence[FaultRow]) -> str:
     """Why no fault has a recovery time. Empty if one has, or if the boards show no state that could recover."""
-    states = {read_state(row, RECOVERY) for row in rows if row.get(RECOVERY)}
+    tested_rows = [row for row in rows if row.get("is_quiet") or not row.get("is_further")]
+    states = {read_state(row, RECOVERY) for row in tested_rows if row.get(RECOVERY)}
     if not states or not states.isdisjoint((MEASURED, CUT_SHORT)):
         return ""
     return "no board had to catch up" + (" while the clients were quiet" if states - {NOTHING} else "")
@@ -103,17 +112,17 @@ def _list_medians_by_kind(rows: Sequence[FaultRow]) -> str:
     return f"{', '.join(first)} and {last}" if first else last
 
 
-def median_table(rows: Sequence[FaultRow]) -> Table:
+def median_table(rows: Sequence[FaultRow], names: Sequence[str] = MEDIAN_FIGURES) -> Table:
     """One row for each kind of fault, with its medians and the number of recoveries that they cover."""
-    summaries = summarise_by_kind(rows)
-    columns = add_part_columns(MEDIAN_FIGURES, rows)
+    summaries, rows_by_kind = summarise_by_kind(rows), group_by_kind(rows)
+    columns = add_part_columns(names, rows)
     figures = [figure for figure in columns if any(summary[figure]["count"] for summary in summaries.values())]
     table_rows = []
     for kind, summary in summaries.items():
-        count = summary[figures[0]]["count"] if figures else NO_VALUE
+        coverage = format_coverage(rows_by_kind[kind], figures[0]) if figures else NO_VALUE
         medians = [format_statistic(summary[figure], "p50") for figure in figures]
         if ONSET_DOWNTIME in figures and (interval := format_median_interval(summary[ONSET_DOWNTIME])):
             medians[figures.index(ONSET_DOWNTIME)] += f" {interval}"
-        table_rows.append([kind, f"{count} of {summary['count']}", *medians])
-    names = [name_column(figure, keeps_log(rows)) for figure in figures]
-    return Table(["medians", "faults", *names], table_rows if figures else [])
+        table_rows.append([kind, coverage, *medians])
+    headings = [name_column(figure, keeps_log(rows)) for figure in figures]
+    return Table(["medians", "faults", *headings], table_rows if figures else [])

@@ -18,7 +18,7 @@ from ...measuring.metrics.metric_table import metric_label, split_kind_metric
 from ...util.atomic_write import write_text
 from . import templates
 from .chart_files import CHARTS_FOLDER
-from .convergence import MARKS_NOTE, format_marks, pick_shown_error
+from .convergence import MARKS_NOTE, format_marks, needs_value, pick_shown_error
 from .study_chart import MAX_LINES, ChartLine, ChartPoint, draw_curve_chart, draw_study_chart
 from .study_tables import (
     MEAN,
@@ -123,7 +123,7 @@ def _name_curve(summary: Summary, cell: Mapping[str, Any], name: str) -> str:
     """A cell's name in a legend, with the marks and the error of its median."""
     description = describe_cell(summary, cell, list_varied_keys(summary))
     marks = format_marks(cell["metrics"][name], "median")
-    if pick_shown_error(cell["metrics"][name], "median"):
+    if needs_value(cell["metrics"][name], "median"):
         marks = f"(median {marks})"
     return f"{description} {marks}".strip()
 

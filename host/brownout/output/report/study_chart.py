@@ -23,6 +23,7 @@ MARKERS = (  # paths around a point: circle, square, triangle, diamond, inverted
     "m-8 0a8 8 0 1 0 16 0a8 8 0 1 0-16 0", "m-7-7h14v14h-14z", "m0-9l9 16h-18z", "m0-10l9 10l-9 10l-9-10z",
     "m0 9l9-16h-18z", "m-9-9l18 18m0-18l-18 18",
 )  # fmt: skip
+BOUND_ARROWS = {"≤": "m-9 13l9 9l9-9", ">": "m-9-13l9-9l9 9"}  # they point to where the true value may be
 MAX_LINES = len(MARKERS)
 STYLE = Markup(
     "<style>.plot text{{font:24px Helvetica,Arial,sans-serif;fill:#1d1f22}} .plot .sheet{{fill:#fff}}"
@@ -210,6 +211,8 @@ def _draw_line(line: ChartLine, index: int, positions: Sequence[float], y_scale:
             ends_y = [low_y] if point.high is None else [low_y, y_scale(point.high)]
             parts.append(svg.line(x, ends_y[0], x, TOP if point.high is None else ends_y[1], f"{style} range"))
             parts += [svg.line(x - 8, y, x + 8, y, style) for y in ends_y]
+        if arrow := BOUND_ARROWS.get(point.marks[:1]):  # a crowded chart may have no room for its label
+            parts.append(Markup('<path d="M{:g} {:g}{}" class="{} trace"/>').format(x, y_scale(point.y), arrow, style))
         parts.append(_draw_marker(index, x, y_scale(point.y)))
     return parts
 

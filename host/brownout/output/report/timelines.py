@@ -39,6 +39,7 @@ VOTE_BAND_FRACTION = 0.48  # of a lane's height; decisions are drawn below
 MAX_UNMERGED_OPERATIONS = 4000  # above this, marks within the same 3-pixel square are merged
 CHARACTER_WIDTH = 6.6  # approximate width of a character, in pixels
 MIN_SKIPPED_SHARE = 0.25  # of the judged time; a longer break gets no room on the time axis
+FURTHER_ROUND = "further round"
 MAX_FAULT_ROWS = 100  # the most faults that get a row; the table below lists all
 
 
@@ -49,6 +50,15 @@ def fault_css_class(kind: str) -> str:
     if kind in BROKER_KINDS:
         return "broker"
     return "serial" if kind in CABLE_KINDS else "link"
+
+
+def _choose_shade_style(run: Run, outage: Outage) -> str:
+    return f"shade {fault_css_class(outage.kind)}" + " further" * (outage.fault in run.further_ids)
+
+
+def _name_outage(run: Run, outage: Outage) -> str:
+    """`f03 split`, or `f04 split (further round)`."""
+    return f"{outage.fault} {outage.kind.replace('_', ' ')}" + f" ({FURTHER_ROUND})" * (outage.fault in run.further_ids)
 
 
 def run_time_scale(run: Run) -> AxisScale:
@@ -109,8 +119,8 @@ def draw_fault_shading(run: Run, scale: AxisScale, top: float, bottom: float) ->
     parts = []
     for outage in _list_outages_in_view(run, scale):
         start, end = (scale(at_ns / 1e9) for at_ns in run.span_ns(outage))
-        style = f"shade {fault_css_class(outage.kind)}"
-        shade = svg.rectangle(start, top, end - start, bottom - top, style, f"{outage.fault} {outage.kind}")
+        style = _choose_shade_style(run, outage)
+        shade = svg.rectangle(start, top, end - start, bottom - top, style, _name_outage(run, outage))
         parts.append(svg.link_to_fault(outage.fault, shade))
     return Markup("").join([*parts, draw_fault_names(run, scale, top - 4)])
 
@@ -121,8 +131,8 @@ def draw_fault_names(run: Run, scale: AxisScale, y: float, guilty_id: str | None
     for outage in sorted(_list_outages_in_view(run, scale), key=run.date_beginning):
         x = scale(run.date_beginning(outage).at_ns / 1e9)
         if x >= free_x or outage.fault == guilty_id:
-            name = f"{outage.fault} {outage.kind.replace('_', ' ')}"
-            label = svg.text(x, y, name, "fault guilty" if outage.fault == guilty_id else "fault")
+            style = "fault" + " guilty" * (outage.fault == guilty_id) + " further" * (outage.fault in run.further_ids)
+            label = svg.text(x, y, _name_outage(run, outage), style)
             parts.append(svg.link_to_fault(outage.fault, label))
             free_x = x + CHARACTER_WIDTH * (len(outage.fault) + 1)  # fit.js drops the kind where it has no room
     return Markup("").join(parts)
@@ -162,6 +172,7 @@ def fault_rows(run: Run) -> list[dict[str, Any]]:
                 "kind": records[0].kind if records else str(entry.get("kind", "")),
                 "boards": (boards := _sort_by_roster(run, {board for record in records for board in record.boards})),
                 "met": describe_affected_boards(entry, boards, len(run.boards)),
+                "is_further": fault_id in run.further_ids,
                 "support": records[0].support if records else "",
                 "planned_ns": planned_ns,
                 "applied_ns": stage_times_ns.get(FaultStage.APPLIED),
@@ -213,16 +224,19 @@ def faults_chart(run: Run, violation_times: Sequence[tuple[str, float]] = ()) ->
     for index, row in enumerate(rows):
         y = top + row_height * index
         name = Markup('<tspan class="id">{} </tspan>{}').format(row["id"], row["kind"].replace("_", " "))
-        parts.append(svg.link_to_fault(row["id"], svg.text(LEFT_GUTTER - 10, y + 16, name, "name", "end")))
+        further_style = " further" * row["is_further"]
+        name_text = svg.text(LEFT_GUTTER - 10, y + 16, name, "name" + further_style, "end")
+        parts.append(svg.link_to_fault(row["id"], name_text))
         applied_ns, healed_ns = row["applied_ns"], row["healed_ns"]
         if applied_ns is not None:
             from_s, until_s = applied_ns / 1e9, (healed_ns or run.ended_ns) / 1e9
             start, end = scale(from_s), scale(until_s)
             time_range = f"{scale.name_moment(from_s)} to {scale.name_moment(until_s) if healed_ns else 'the end'}"
             tooltip = f"{row['id']} {row['kind']} {', '.join(row['boards'])}: {time_range}"
-            style = f"bar {fault_css_class(row['kind'])}" + (" open-end" if healed_ns is None else "")
+            style = f"bar {fault_css_class(row['kind'])}{further_style}" + (" open-end" if healed_ns is None else "")
             parts.append(svg.link_to_fault(row["id"], svg.rectangle(start, y + 5, end - start, 14, style, tooltip, 2)))
-            parts.append(_draw_bar_label(row["met"], start, max(end, start + 10), y + 16))
+            label = f"{FURTHER_ROUND}: {row['met']}" if row["is_further"] else row["met"]
+            parts.append(_draw_bar_label(label, start, max(end, start + 10), y + 16))
         if row["planned_ns"] is not None:
             x = scale(row["planned_ns"] / 1e9)
             parts.append(Markup('<circle cx="{}" cy="{}" r="4" class="planned"/>').format(x, y + 12))
@@ -253,10 +267,13 @@ def _draw_violation_markers(
 
 
 def _draw_bar_label(label: str, start: float, end: float, y: float) -> Markup:
-    """Puts a label right of a bar, or left if there is no room. On a narrow screen, letters are twice as wide."""
-    if end + 12 + 2 * CHARACTER_WIDTH * len(label) < CHART_WIDTH - RIGHT_MARGIN:
+    """Puts a label right of a bar, or left of it, or else on it. On a narrow screen, letters are twice as wide."""
+    width = 2 * CHARACTER_WIDTH * len(label)
+    if end + 12 + width < CHART_WIDTH - RIGHT_MARGIN:
         return svg.text(end + 12, y, label, "met")
-    return svg.text(start - 8, y, label, "met", "end")
+    if start - 8 - width > LEFT_GUTTER:
+        return svg.text(start - 8, y, label, "met", "end")
+    return svg.text(start + 24, y, label, "met name backed")
 
 
 # Boards.
@@ -315,8 +332,7 @@ def draw_lane_shading(run: Run, board: str, scale: AxisScale, y: float, row_heig
     for outage in _list_outages_in_view(run, scale):
         if board in outage.boards or outage.kind in BROKER_KINDS:
             start, end = scale(run.date_beginning(outage).at_ns / 1e9), scale(_outage_end_ns(run, outage, board) / 1e9)
-            title = f"{outage.fault} {outage.kind}"
-            style = f"shade {fault_css_class(outage.kind)}"
+            title, style = _name_outage(run, outage), _choose_shade_style(run, outage)
             shade = svg.rectangle(start, y + 1, end - start, row_height - 2, style, title)
             parts.append(svg.link_to_fault(outage.fault, shade))
     return Markup("").join(parts)

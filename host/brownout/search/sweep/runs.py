@@ -47,10 +47,12 @@ from ...measuring.comparing.run_summary import (
     list_lower_medians,
     list_tails,
     read_own_metrics,
+    round_figure,
     summarise_run,
 )
 from ...measuring.degradation import costs
 from ...measuring.metrics.figures import RunFigures
+from ...measuring.metrics.kind_metrics import summarise_scheduled_downtimes
 from ...measuring.metrics.run_database import RunDatabase
 from ...measuring.metrics.traffic import MessageTally, measure_costs, measure_traffic
 from ...output.report.fault_csv import list_fault_lines
@@ -91,6 +93,7 @@ class Measurement(NamedTuple):
     faults: Sequence[Mapping[str, Any]] = ()
     earlier_summaries: Mapping[str, Any] = {}
     slow_tails: Mapping[str, float] = {}
+    scheduled_downtimes: Mapping[str, Any] = {}
 
 
 def list_missing_runs(study: Study, store: ResultStore) -> list[StudyRun]:
@@ -259,8 +262,15 @@ def _measure_run(figures: RunFigures, traffic: Mapping[str, Any] | None) -> Meas
     faults = list_fault_lines(figures.run, figures.study_fault_rows)
     metrics, distributions = summarise_run(figures, traffic), list_distributions(figures)
     earlier_summaries = {name: figure[:4] for name, figure in summarise_as_earlier(figures).items()}
+    scheduled = summarise_scheduled_downtimes(figures.study_fault_rows, figures.main_downtime)
     return Measurement(
-        metrics, distributions, list_lower_medians(figures), faults, earlier_summaries, list_tails(figures)
+        metrics,
+        distributions,
+        list_lower_medians(figures),
+        faults,
+        earlier_summaries,
+        list_tails(figures),
+        {name: {"ms": round_figure(figure).value, **figure.marks} for name, figure in scheduled.items()},
     )
 
 
@@ -345,6 +355,7 @@ def _make_row(run: StudyRun, verdict: str, checks: CheckResults, measurement: Me
         missing_tests=list_missing_tests(checks),
         faults=measurement.faults,
         earlier_summaries=measurement.earlier_summaries,
+        scheduled_downtimes=measurement.scheduled_downtimes,
         lower_medians=add_own_lower_medians(measurement.lower_medians, own_values, own_details),
         slow_tails=add_own_tails(measurement.slow_tails, own_details),
     )

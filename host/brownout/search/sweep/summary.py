@@ -31,6 +31,7 @@ from ...history.study_folder import (
     LOWER_MEDIANS,
     MARK_COLUMNS,
     RIG,
+    SCHEDULED_DOWNTIMES,
     SLOW_TAILS,
     SLOWDOWN,
     SUMMARY,
@@ -177,6 +178,7 @@ def _iter_table_rows(study: Study, store: ResultStore, summaries: Sequence[Any])
                 LOWER_MEDIANS: json.dumps(row.lower_medians),
                 SLOW_TAILS: json.dumps(row.slow_tails),
                 EARLIER_SUMMARIES: json.dumps(row.earlier_summaries),
+                SCHEDULED_DOWNTIMES: json.dumps(row.scheduled_downtimes),
                 **_describe_run(study, cell, row),
                 **{name: figure[0] for name, figure in row.metrics.items()},
                 **{

@@ -103,16 +103,23 @@ class BoardOutputExcerpter:
             index for low, high in pairwise(sorted(selected_indexes)) if high - low <= 4 for index in range(low, high)
         }
         clock = RunClock.for_run(self._run.history.manifest, self._run.history.plan)
+        silence_rows: list[dict[str, str]] = []  # a silence is told after what the host did during it
         for position in sorted(index for index in selected_indexes if 0 <= index < len(self._events)):
             event = self._events[position]
+            if event.kind != NETWORK or position - 1 not in selected_indexes:
+                rows += silence_rows
+                silence_rows = []
             if rows and position - 1 not in selected_indexes:
                 rows.append({"at": "", "text": "…", "style": "host"})
             style = "host" if event.kind != self._output_kind else "marked" if position in highlighted_indexes else ""
             timestamp = clock.format(self._run.since_s(event.received_ns)).removesuffix(" s")
             rows.append({"at": timestamp, "text": _format_event(event), "style": style})
             if silence_ns := self._silence_after_ns(position):
-                rows.append({"at": "", "text": f"silent for {format_duration(silence_ns / 1e9)}", "style": "silence"})
-        return rows
+                from_s = self._run.since_s(event.received_ns)
+                span_text = f"from {clock.format(from_s)} to {clock.format(from_s + silence_ns / 1e9)}"
+                text = f"silent for {format_duration(silence_ns / 1e9)}, {span_text}"
+                silence_rows = [{"at": "", "text": text, "style": "silence"}]
+        return rows + silence_rows
 
     def _silence_after_ns(self, index: int) -> int:
         """How long the board had power but was silent after that row; 0 if that is not unusually long."""

@@ -83,7 +83,7 @@ def render_outage_report(folder: Path, verdict: VerdictDocument) -> str:
         is_night=is_long_run,
         has_dead_connection=any(WorkTimeline(run, board).dead_connections for board in run.boards),
         bound_s=under_test_config(run).back_within_s,
-        strip=incidents.headline_metrics(checks),
+        strip=incidents.headline_metrics(checks, verdict["metrics"].get("faults", ())),
         groups=groups,
         headlines=[{**check, "detail": _check_headline(check)} for check in checks],
         counted=incidents.format_finding_count,
@@ -183,13 +183,21 @@ def _run_metadata(run: Run) -> list[tuple[str, str]]:
         *common_rows,
         ("Boards", ", ".join(run.boards)),
         ("Health signal", f"{description}, at least every {firmware_spec.every_s:g} s"),
-        (
-            "Limits",
-            f"{firmware_spec.back_within_s:g} s to recover,"
-            f" {firmware_spec.attempts_per_s} connection attempts per second",
-        ),
+        ("Limits", _describe_limits(run)),
         *([("Program", ", ".join(firmware_spec.all_programs))] if firmware_spec.program else []),
     ]
+
+
+def _describe_limits(run: Run) -> str:
+    """The time to recover begins only after the time to notice a dead connection, so that is named first."""
+    firmware_spec, limits = under_test_config(run), []
+    if firmware_spec.notice_within_s:
+        limits.append(f"{firmware_spec.notice_within_s:g} s to notice a dead connection (notice_within_s)")
+    elif any(WorkTimeline(run, board).dead_connections for board in run.boards):
+        limits.append("up to two keep-alive periods to notice a dead connection (notice_within_s is not set)")
+    limits.append(f"{firmware_spec.back_within_s:g} s to recover")
+    limits.append(f"{firmware_spec.attempts_per_s} connection attempts per second")
+    return ", ".join(limits)
 
 
 def _board_lanes_chart(run: Run, groups: Mapping[str, Sequence[Mapping[str, Any]]], is_long_run: bool) -> Markup:

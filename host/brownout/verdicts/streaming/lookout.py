@@ -160,6 +160,7 @@ class Lookout(PieceCutter):
                     "fault": outage.fault,
                     "kind": outage.kind,
                     "boards": describe_affected_boards(planned, outage.applied.boards, len(run.boards)),
+                    "is_further": outage.fault in run.further_ids,
                     "waiting_checks": self.waiting_checks,
                     "is_proven": outage.fault in run.effective,
                     "is_judged": not run.timeline.mishaps_touching(outage.fault),

@@ -78,7 +78,7 @@ def test_comparison_page_charts_both_groups(
     chart = re.findall(r'<svg [^>]*aria-label="The change in each.*?</svg>', html, re.DOTALL)[0]
     assert html.index(chart) < html.index("<table")
     assert chart.count('class="name') == len({row["family"] for row in document["metrics"]})
-    change_x, limit_x = map(float, re.findall(r'<line x1="([0-9.]+)"', chart.partition("</tspan>from 20 ms")[2])[:2])
+    change_x, limit_x = map(float, re.findall(r'<line x1="([0-9.]+)"', chart.partition(", from 20 ms")[2])[:2])
     assert change_x > limit_x
     assert main(["compare", *runs[:2], "--by", "timing.gossip_period_ms"]) == 0
     assert (

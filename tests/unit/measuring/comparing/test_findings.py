@@ -158,7 +158,9 @@ def test_change_beyond_the_chart_is_marked(factor, arrow_count):
 
 def test_kept_metrics_of_other_measuring_code_are_passed_over(tmp_path, monkeypatch):
     (tmp_path / "manifest.json").write_text("{}")
-    kept_metrics.keep_metrics(tmp_path, {"figures": {}, "earlier_summaries": {}, "samples": {}})
+    kept_metrics.keep_metrics(
+        tmp_path, dict.fromkeys(["figures", "earlier_summaries", "scheduled_downtimes", "samples"], {})
+    )
     assert kept_metrics.read_kept_metrics(tmp_path) is not None
     monkeypatch.setattr(kept_metrics, "hash_measuring_code", lambda: "after an update")
     assert kept_metrics.read_kept_metrics(tmp_path) is None
@@ -206,3 +208,60 @@ def test_finding_gives_the_medians_of_a_study_where_they_differ(slow_ms, medians
 
     ((_label, text),) = read_answer(compare_trials(draw(1), draw(10)))
     assert re.findall(r"medians [^)]*", text) == medians
+
+
+@pytest.mark.parametrize(("name", "exit_code"), [("downtime_of_set_ms", 3), ("recovery_ms", 3), ("fault_write_ms", 0)])
+def test_two_lower_bounds_are_never_no_worse(name, exit_code):
+    runs = make_runs(6, **{name: scatter(1250, is_lower_bound=True), "spread_ms": scatter(80)})
+    document = compare_trials(runs, runs)
+    (row,) = (row for row in document["metrics"] if row["metric"] == name)
+    assert row["result"] == "cannot be told" and judge_comparison(document).exit_code == exit_code
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_each_side_keeps_its_number_when_they_are_swapped(seed):
+    random = Random(seed)
+    sides = [make_runs(6, recovery_ms=lambda _, ms=ms: Figure(ms * random.lognormvariate(0, 1))) for ms in (4, 40)]
+    (row,), (swapped,) = (compare_trials(*order)["metrics"] for order in (sides, sides[::-1]))
+    assert (row["before"], row["after"]) == (swapped["after"], swapped["before"])
+
+
+def test_value_below_its_error_has_no_percentage():
+    before, after = (make_runs(6, downtime_ms=scatter(ms, error_ms=200)) for ms in (3, 900))
+    assert compare_trials(before, after)["metrics"][0]["percent"] is None
+
+
+def test_family_in_doubt_is_not_better():
+    before = make_runs(6, recovery_ms=scatter(900), boot_ms=scatter(100))
+    after = make_runs(6, recovery_ms=scatter(300), boot_ms=scatter(100, is_lower_bound=True))
+    assert [label for label, _text in read_answer(compare_trials(before, after))] == ["undecided"]
+
+
+@pytest.mark.parametrize(("length_s", "exit_code"), [(30, 1), (300, 0)])
+def test_what_grows_is_compared_only_between_equal_lengths(length_s, exit_code):
+    def make_side(duration_s, factor):
+        runs = make_runs(
+            6, journal_bytes=scatter(900 * factor), bytes_sent=scatter(7e4 * factor), spread_ms=scatter(80)
+        )
+        return [run._replace(duration_s=duration_s) for run in runs]
+
+    document = compare_trials(make_side(30, 1), make_side(length_s, 10))
+    assert judge_comparison(document).exit_code == exit_code and bool(document["notes"]) == (not exit_code)
+
+
+@pytest.mark.parametrize(("count", "is_in_doubt"), [(6, False), (12, True)])
+def test_tail_of_a_few_samples_raises_no_doubt(count, is_in_doubt):
+    def make_run(*times_ms):
+        samples = {str(index): Figure(times_ms[index % len(times_ms)]) for index in range(count)}
+        return [Trial(1, ["valid"], {}, {"fault_write_p90_ms": samples}, "the same faults")]
+
+    (row,) = compare_trials(make_run(10), make_run(40, 5))["metrics"]
+    assert row["result"] == "cannot be told" and bool(row["doubt"]) == is_in_doubt
+
+
+@pytest.mark.parametrize(("times_ms", "exit_code"), [((150, 150, 150), 3), ((190, 190, 90), 0)])
+def test_rare_kind_of_fault_is_in_doubt_only_if_each_of_its_runs_got_worse(times_ms, exit_code):
+    before, after = (make_runs(6, downtime_ms=scatter(80)) for _side in range(2))
+    for old, new, ms in zip(before, after, times_ms, strict=False):
+        old.figures["", "downtime_during_cut_ms"], new.figures["", "downtime_during_cut_ms"] = Figure(100), Figure(ms)
+    assert judge_comparison(compare_trials(before, after)).exit_code == exit_code

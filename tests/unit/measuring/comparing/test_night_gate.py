@@ -62,7 +62,7 @@ def test_unchanged_long_runs_with_different_seeds_pass_even_if_one_fault_took_fa
 
 @pytest.mark.parametrize(
     ("name", "ratio", "exit_code"),
-    [("recovery_after_split_ms", 1.7, 0), ("recovery_after_split_ms", 2.2, 3), ("recovery_ms", 1.7, 3)],
+    [("recovery_after_split_ms", 1.7, 0), ("recovery_after_split_ms", 2.2, 3), ("recovery_ms", 1.6, 3)],
 )
 def test_one_kind_of_fault_may_be_half_as_bad_again_by_luck(name, ratio, exit_code):
     before = [Trial(seed, ["valid"], {("", name): Figure(100)}) for seed in range(8)]

@@ -74,7 +74,8 @@ def test_summary_of_equal_stalls_narrows_around_their_length():
 def test_interval_of_a_median_narrows_and_holds_it():
     random, widths_ms, hit_count = Random(1), {10: [], 160: []}, 0
     for count in (10, 160) * 200:
-        rows = [{"onset_downtime": Duration(random.uniform(90, 110), error_ms=10).to_json()} for _ in range(count)]
+        times = (Duration(random.uniform(90, 110), error_ms=10).to_json() for _ in range(count))
+        rows = [{"fault": f"f{index}", "kind": "cut", "onset_downtime": time} for index, time in enumerate(times)]
         low_ms, high_ms = summarise_figure(rows, ONSET_DOWNTIME)[MEDIAN_INTERVAL_KEY]
         widths_ms[count].append(high_ms - low_ms)
         hit_count += low_ms <= 100 <= high_ms

@@ -126,7 +126,7 @@ def test_last_output_is_shown_despite_network_outages(tmp_path: Path) -> None:
     for second in range(6, 30, 2):
         script.at(second).set_network(False, "b1").at(second + 1).set_network(True, "b1")
     script.at(31).set_network(False, "b1").at(40).set_network(True, "b1")
-    assert "taking the lock silent for 35 s" in visible_finding_text(
+    assert "taking the lock 6.000 network gone silent for 35 s, from 5.200 s to 40.000 s" in visible_finding_text(
         write_report(write_run_folder(script.history(), tmp_path)).read_text(), "works-alone"
     )
 

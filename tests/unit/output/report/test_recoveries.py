@@ -54,7 +54,7 @@ def test_chart_shows_errors_and_marks():
     chart = draw_recoveries(rows, time_scale(NIGHT_S * 10**9), {"cut": "first"})
     assert chart.count('class="error first"') == 1
     marked = re.findall(r'd="M[\d. ]+(m[^"]*)" class="point first bound"><title>(f\d+)', chart)
-    assert [fault for _, fault in marked] == ["f4", "f5", "f6"] and len({path for path, _ in marked}) == 3
+    assert [fault for _, fault in marked] == ["f3", "f4", "f5", "f6"] and len({path for path, _ in marked}) == 3
 
 
 def test_chart_of_eight_hours_is_small():

@@ -1,5 +1,6 @@
 """A run is judged while it goes on: its news reach the user, and its verdict is the one that `check` gives later."""
 
+import csv
 import json
 import queue
 import shutil
@@ -87,9 +88,10 @@ def test_long_report_has_kinds_trends_and_every_fault(long_run):
     page, verdict = write_report(long_run).read_text(), json.loads((long_run / "verdict.json").read_text())
     for heading in ('id="recovery-parts"', "The slowest cases", "Median spread of an update"):
         assert heading in page
-    lines = (long_run / "faults.csv").read_text().splitlines()[1:]
+    lines = list(csv.DictReader((long_run / "faults.csv").read_text().splitlines()))
     assert len(lines) == len(verdict["metrics"]["faults"]) > 200
-    unproven = [line.split(",")[0] for line in lines if ",false," in line]
+    lines = [line for line in lines if line["is_further"] == "false"]
+    unproven = [line["fault"] for line in lines if line["is_proven"] == "false"]
     assert f"only {len(lines) - len(unproven)} of {len(lines)} faults are proven" in page
     assert f"Unproven: {unproven[0]}" in page
 

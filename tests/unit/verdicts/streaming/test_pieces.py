@@ -6,12 +6,11 @@ from dataclasses import replace
 
 import pytest
 from brownout.checkers.analysis.run.anomalies import RUNAWAY_CLOCK
-from brownout.checkers.analysis.run.run import Run
 from brownout.history import reader
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
 from brownout.history.writer import encode_event_lines
-from brownout.measuring.metrics.fault_summary import pick_headline_figures
+from brownout.measuring.metrics.fault_summary import list_own_faults, pick_headline_figures
 from brownout.util import resources
 from brownout.verdicts import check_history
 from brownout.verdicts.streaming import judge, stored
@@ -85,9 +84,8 @@ def test_pieces_and_news_agree_with_the_whole(tmp_path, kind):
     assert list_differences(whole, pieced) == []
     news, rows = look_out(folder), {row["fault"]: row for row in whole["metrics"]["faults"]}
     assert {entry["check"] for entry in news if entry["type"] == "violation"} <= find_violations(whole)
-    unmeasured = Run(load_history(folder)).further_ids - rows.keys()  # those of the further round under load
-    fault_news = [entry for entry in news if entry["type"] == "fault" and entry["fault"] not in unmeasured]
-    assert len(rows) - 1 <= len({entry["fault"] for entry in fault_news}) == len(fault_news)
+    fault_news = [entry for entry in news if entry["type"] == "fault"]
+    assert len(list_own_faults(rows.values())) - 1 <= len({entry["fault"] for entry in fault_news}) == len(fault_news)
     for entry in fault_news:
         for name, figure in pick_headline_figures(rows[entry["fault"]]).items():
             if name not in ("spread_ms", "left_nobody_behind") and figure and not entry[name]["more_than"]:

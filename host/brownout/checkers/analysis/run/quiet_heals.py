@@ -28,8 +28,8 @@ def find_quiet_from_ns(run: Run, fault: Outage) -> int | None:
     return next((record.evidence[QUIET_FROM_NS] for record in records if QUIET_FROM_NS in record.evidence), None)
 
 
-def list_measured_faults(run: Run) -> list[Outage]:
-    """The faults of the piece that have metrics. Those that the further round heals under load are only judged."""
+def list_recovered_faults(run: Run) -> list[Outage]:
+    """The faults of the piece, without those that the further round heals under load, which give only a downtime."""
     faults = run.outages_in_piece
     return [fault for fault in faults if fault.fault not in run.further_ids or find_quiet_from_ns(run, fault)]
 

@@ -34,6 +34,7 @@ REFUSALS = frozenset(("busy", "refused", "stale", "unsent"))
 ATTEMPT_NS = 1_500_000_000  # after this time, a client asks another board
 RETURN_NS = 2_000_000_000  # waiting that begins this soon after a fault's end may show that service has not returned
 RECENT_ANSWER_NS = 50_000_000
+MIN_HEAL_OUTAGE_NS = 30_000_000  # more than the time between two dense probes
 NOTABLE_OUTAGE_NS = 500_000_000  # a shorter one may be an ordinary wait
 
 
@@ -260,8 +261,25 @@ class Waits:
 
         # A long silence makes the error larger than the time. That must not hide an outage which clients have met.
         if has_outage_in_silence and downtime.error_ms >= downtime.ms and shortest_ms * 1e6 > RECENT_ANSWER_NS:
-            return downtime._replace(ms=shortest_ms, is_unfinished=True, error_ms=0.0)
+            least_ms = max(shortest_ms, min(downtime.ms, self._measure_dark_ms(beginning.latest_ns, end.earliest_ns)))
+            return downtime._replace(ms=least_ms, is_unfinished=True, error_ms=0.0)
         return downtime
+
+    def _measure_dark_ms(self, from_ns: int, until_ns: int) -> float:
+        """The longest time in that period in which no board could have answered. It needs no allowance for latency."""
+        lengths_ns = (min(until_ns, end_ns) - max(from_ns, start_ns) for start_ns, end_ns in self._dark_spans)
+        return max(lengths_ns, default=0) / 1e6
+
+    @cached_property
+    def _dark_spans(self) -> list[Span]:
+        return join_evidence([piece for piece in self._evidence if piece.board is None], self.served_ns)
+
+    def does_outage_meet_heal(self, end: Dated, aftermath_end_ns: int, quiet_from_ns: int | None) -> bool:
+        """Whether an outage lasted until the end of a fault, or followed it. In a quiet heal, whether one may have."""
+        if quiet_from_ns is not None:
+            silence_ns = self.find_silence_ns(quiet_from_ns, end.latest_ns)
+            return silence_ns is None or self._is_down_at(silence_ns[1])
+        return self._measure_sure_ms(end.earliest_ns - RECENT_ANSWER_NS, aftermath_end_ns) * 1e6 > MIN_HEAL_OUTAGE_NS
 
     def _is_down_at(self, at_ns: int) -> bool:
         """Whether the requests from then on met an outage before any of them was served."""

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from .confidence import MIN_VALUES, student_quantile
 
-LINEAR_SHARE = 0.25  # of the first series' median; the scale is linear below it
+LINEAR_SHARE = 0.25  # of the series' medians; the scale is linear below it
 CLEAR_DEPENDENCE = 1.2  # the ratio of a variance from blocks to that for independent values
 
 
@@ -41,8 +41,9 @@ def estimate_change(
     linear_share: float = LINEAR_SHARE,
 ) -> Change:
     """Neither series may be empty. is_in_order: they follow each other in time, so neighbours may be alike."""
-    sizes = [abs(value) for value in before if value] or [abs(value) for value in after if value] or [1.0]
-    scale = linear_share * median(sizes)
+    # Both series have the same say in the scale, so that each keeps its typical value if they are swapped.
+    sizes = [median(abs(value) for value in series if value) for series in (before, after) if any(series)]
+    scale = linear_share * math.sqrt(sizes[0] * sizes[-1]) if sizes else 1.0
     old, new = ([math.asinh(value / scale) for value in series] for series in (before, after))
     typical_before, typical_after = (scale * math.sinh(fmean(series)) for series in (old, new))
     if min(len(old), len(new)) < MIN_VALUES:

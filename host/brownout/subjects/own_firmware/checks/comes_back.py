@@ -443,15 +443,19 @@ def _format_outage_counts(recoveries: Sequence[OutageRecovery]) -> str:
 
 
 def _summarise_recoveries_by_fault(recoveries: Sequence[OutageRecovery]) -> dict[str, dict[str, float]]:
-    """Fault kinds -> the number of outages, and the median and longest time until the board worked again."""
-    durations_s: dict[str, list[float]] = {}
+    """Fault kinds -> the number of outages, and the median and longest time until the board worked again.
+
+    A board that never worked again has no such time. It is counted as `not_recovered`.
+    """
+    recoveries_by_kinds: dict[str, list[OutageRecovery]] = {}
     for recovery in recoveries:
-        durations_s.setdefault(", ".join(recovery.fault_kinds) or "none", []).append(recovery.duration_s)
-    return {
-        kinds: {
-            "count": len(samples_s),
-            "median_s": round(sorted(samples_s)[len(samples_s) // 2], 3),
-            "slowest_s": round(max(samples_s), 3),
-        }
-        for kinds, samples_s in sorted(durations_s.items())
-    }
+        recoveries_by_kinds.setdefault(", ".join(recovery.fault_kinds) or "none", []).append(recovery)
+    summaries: dict[str, dict[str, float]] = {}
+    for kinds, own in sorted(recoveries_by_kinds.items()):
+        times_s = sorted(round(recovery.duration_s, 3) for recovery in own if recovery.steady_from_ns is not None)
+        summaries[kinds] = {"count": len(own)}
+        if times_s:
+            summaries[kinds] |= {"median_s": times_s[len(times_s) // 2], "slowest_s": times_s[-1]}
+        if len(times_s) < len(own):
+            summaries[kinds]["not_recovered"] = len(own) - len(times_s)
+    return summaries

@@ -52,7 +52,12 @@ def _sums(*names: str) -> dict[str, Combiner]:
     return dict.fromkeys(names, sum)
 
 
-_RECOVERIES: Mapping[str, Combiner] = {"count": sum, "slowest_s": max, "median_s": find_common_value}
+_RECOVERIES: Mapping[str, Combiner] = {
+    "count": sum,
+    "not_recovered": sum,
+    "slowest_s": max,
+    "median_s": find_common_value,
+}
 COMBINERS_BY_CHECK: Mapping[str, Mapping[str, Combiner]] = {
     "faults": {
         **_sums("planned", "applied", "proven", "paused_s", "waited_s"),
