@@ -36,8 +36,9 @@ class Archive(Generic[Moment]):
         self._random, self._take_moment = random, take_moment
         self._cells: list[Cell[Moment]] = []
         self._cell_by_bits: dict[int, Cell[Moment]] = {}
-        self._cells_by_bit = defaultdict[int, list[tuple[int, int]]](list)  # the number and the bits of each
-        self._partners = defaultdict[int, int](int)  # bit -> the bits with which it has occurred
+        # These two are keyed by the position of a bit, since Python has only 61 hashes for all powers of two.
+        self._cells_by_bit = defaultdict[int, list[tuple[int, int]]](list)  # the number and the bits of each cell
+        self._partners = defaultdict[int, int](int)  # the bits with which that one has occurred
 
     def note_step(self, board: int, bits: int, rollout: int, length: int) -> int:
         """Returns how many rollouts have reached its cell. That keeps some of them, and prefers short ones."""
@@ -55,26 +56,36 @@ class Archive(Generic[Moment]):
         return cell.hit_count
 
     def _find_cell(self, bits: int) -> Cell[Moment]:
-        newly_paired, rest, youngest = 0, bits, 0
-        while rest:
-            bit = rest & -rest
-            rest ^= bit
-            if bits & ~self._partners[bit]:
-                self._partners[bit] |= bits
-                newly_paired |= bit
-            for number, cell_bits in reversed(self._cells_by_bit[bit]):
-                if number < youngest:
+        positions = _list_positions(bits)
+        newly_paired = [position for position in positions if self._partners[position] & bits != bits]
+        cell = self._found_cell(bits, newly_paired) if newly_paired else self._find_youngest_cell(bits, positions)
+        self._cell_by_bits[bits] = cell
+        return cell
+
+    def _found_cell(self, bits: int, newly_paired: list[int]) -> Cell[Moment]:
+        for position in newly_paired:
+            self._partners[position] |= bits
+
+        # It is filed under the bit that has the fewest cells so far, which keeps those lists short.
+        shortest_list = min((self._cells_by_bit[position] for position in newly_paired), key=len)
+        shortest_list.append((len(self._cells), sum(1 << position for position in newly_paired)))
+        self._cells.append(Cell())
+        return self._cells[-1]
+
+    def _find_youngest_cell(self, bits: int, positions: list[int]) -> Cell[Moment]:
+        youngest = 0
+        for position in positions:
+            for number, cell_bits in reversed(self._cells_by_bit[position]):
+                if number <= youngest:
                     break
                 if cell_bits & bits == cell_bits:
                     youngest = number
-        if newly_paired:
-            youngest = len(self._cells)
-            self._cells.append(Cell())
-            # It is filed under the bit that has the fewest cells so far, which keeps those lists short.
-            lists = (cells for bit, cells in self._cells_by_bit.items() if bit & newly_paired)
-            min(lists, key=len).append((youngest, newly_paired))
-        cell = self._cell_by_bits[bits] = self._cells[youngest]
-        return cell
+        return self._cells[youngest]
+
+    def clear(self) -> None:
+        """Frees the moments at once. The garbage collector would take long to go through all their histories."""
+        for cell in self._cells:
+            cell.moments.clear()
 
     def __len__(self) -> int:
         return len(self._cells)
@@ -85,3 +96,11 @@ class Archive(Generic[Moment]):
         cell = min(candidates, key=lambda cell: cell.hit_count**0.6 * (cell.pick_count + 2))
         cell.pick_count += 1
         return self._random.choice(cell.moments)[1]
+
+
+def _list_positions(bits: int) -> list[int]:
+    positions = []
+    while bits:
+        positions.append(position := bits.bit_length() - 1)
+        bits ^= 1 << position
+    return positions

@@ -67,6 +67,11 @@ class Moments:
         archives = [archive for archive in self._archives if archive]
         return self._random.choice(archives).pick() if archives else None
 
+    def clear(self) -> None:
+        """No rollout may follow."""
+        for archive in self._archives:
+            archive.clear()
+
     def begin_afresh(self, setting: Setting) -> None:
         self._cluster.begin(setting)
         self._links.held = ()

@@ -19,6 +19,7 @@ from ...config.campaign.file import Campaign
 from ...config.campaign.planner import plan
 from ...config.rig.file import Rig
 from ...history.finding_kinds import FindingKind
+from ...history.gc_tuning import raise_gc_threshold
 from ...history.types import Verdict
 from ...labs.simulated.quick_codec import use_quick_codec
 from ...labs.simulated.runs import Simulated, simulate
@@ -55,6 +56,7 @@ MAX_REFUTATIONS = 3  # of one rule; then the quick loop evidently cannot judge i
 LEFT_OUT_FACTOR = 3  # if it has to leave a check out, it gets so much less time
 SMALL_STEPS = 10_000  # come before the first large state, so that a plain bug gets a short counterexample
 MAX_REFUTED_LOSSES = 2  # then the protocol evidently keeps updates that it does not report at a boot
+GC_THRESHOLD = 500_000  # new objects; nearly all of them belong to moments, so a collection frees little
 MEMBERSHIP = "membership"
 USE_OF_MEMBERSHIP = re.compile(r"""on_reachable|\.protocol|["']member(ship)?["']|schema\.MEMBER""")
 NOT_REPEATABLE = "the same inputs make its boards send other messages; draw random numbers only from `node.random`"
@@ -156,7 +158,7 @@ class QuickSearch:
             yield
 
     def run(self, step_count: int, on_progress: Callable[[int], None] = lambda _step_count: None) -> Find:
-        with self.running():
+        with self.running(), raise_gc_threshold(GC_THRESHOLD):
             try:
                 rollouts = self.rollouts
             except SuspicionError as error:
@@ -167,6 +169,8 @@ class QuickSearch:
                 find = self._search(step_count, on_progress) or self._result
             except UnrepeatableError:
                 find = replace(self._result, left_out={"the protocol": NOT_REPEATABLE})
+            if find.campaign is None:
+                rollouts.moments.clear()
         find.rollout_count, find.step_count = rollouts.moments.rollout_count, self.cluster.executed_call_count
         return find
 
