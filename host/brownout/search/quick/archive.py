@@ -83,7 +83,6 @@ class Archive(Generic[Moment]):
         return self._cells[youngest]
 
     def clear(self) -> None:
-        """Frees the moments at once. The garbage collector would take long to go through all their histories."""
         for cell in self._cells:
             cell.moments.clear()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -44,33 +45,46 @@ class Moment:
     forgotten: tuple[str, ...] | None = None
 
 
-class Moments:
-    """Four archives, each with its own idea of what makes a step rare.
+class Archives(NamedTuple):
+    """Each has its own idea of what makes a step rare.
 
     Those are its branches alone, its whole path, the board's relations to the others, and what restarts have lost.
     """
 
+    by_branches: Archive[Moment]
+    by_path: Archive[Moment]
+    by_relations: Archive[Moment]
+    by_damage: Archive[Moment]
+
+
+class Moments:
+    """The rare moments of all rollouts so far. Clusters of different sizes have their own archives."""
+
     def __init__(self, cluster: LeanCluster, links: Links, relations: Relations, random: Random) -> None:
         self._cluster, self._links, self._relations, self._random = cluster, links, relations, random
-        self._archives = [Archive(random, self._make_moment) for _ in range(4)]
-        self._by_branches, self._by_path, self._by_relations, self._by_damage = self._archives
+        self._archives_by_size = defaultdict[int, Archives](self._make_archives)
         self._minority_bit, self._late_bit = cluster.bits["is in a minority"], cluster.bits["the message is late"]
+        self._step_bit = cluster.bits["any step"]  # so that no description of a step is empty
         self.rollout_count, self.max_history = 0, MAX_HISTORY
         self.scale = Scale()  # of the present rollout
         self.copy_error = ""  # why the boards cannot be copied; then each moment is reached by a replay
 
+    def _make_archives(self) -> Archives:
+        return Archives(*(Archive(self._random, self._make_moment) for _field in Archives._fields))
+
     @property
     def has_seen_damage(self) -> bool:
-        return bool(self._by_damage)
+        return any(archives.by_damage for archives in self._archives_by_size.values())
 
-    def pick(self) -> Moment | None:
-        archives = [archive for archive in self._archives if archive]
+    def pick(self, board_count: int) -> Moment | None:
+        archives = [archive for archive in self._archives_by_size[board_count] if archive]
         return self._random.choice(archives).pick() if archives else None
 
     def clear(self) -> None:
-        """No rollout may follow."""
-        for archive in self._archives:
-            archive.clear()
+        """Frees the moments at once. The garbage collector would take long to go through all their histories."""
+        for archives in self._archives_by_size.values():
+            for archive in archives:
+                archive.clear()
 
     def begin_afresh(self, setting: Setting) -> None:
         self._cluster.begin(setting)
@@ -119,7 +133,7 @@ class Moments:
 
     def _begin_rollout(self, saved: tuple[Any, ...] | None, memory: Memory | None) -> None:
         self.rollout_count += 1
-        self._saved, self._size_bit = saved, self._cluster.bits["boards", len(self._cluster.boards)]
+        self._saved, self._archives = saved, self._archives_by_size[len(self._cluster.boards)]
         self._paths_by_board: list[set[int]] = [set() for _ in self._cluster.nodes]
         self._relations.reset(memory)
 
@@ -137,7 +151,7 @@ class Moments:
         length, last_input, hit_count = len(cluster.trail), cluster.trail[-1], rollout
         if length >= self.max_history:
             return hit_count
-        context = effects | self._size_bit | (board in self._links.minority and self._minority_bit)
+        context = effects | self._step_bit | (board in self._links.minority and self._minority_bit)
         is_late = type(last_input) is tuple and last_input[4] != cluster.now_ms
         bits = path | context | (is_late and self._late_bit)
 
@@ -145,12 +159,12 @@ class Moments:
         is_new = bits not in self._paths_by_board[board]
         if is_new:
             self._paths_by_board[board].add(bits)
-            self._by_path.note_step(board, bits, rollout, length)
+            self._archives.by_path.note_step(board, bits, rollout, length)
             if branches := path & cluster.branch_bits | effects:
-                hit_count = self._by_branches.note_step(board, branches, rollout, length)
+                hit_count = self._archives.by_branches.note_step(board, branches, rollout, length)
         if effects & LASTING or (effects and is_new):
             bits = context | self._relations.describe(board)
-            hit_count = min(hit_count, self._by_relations.note_step(board, bits, rollout, length))
+            hit_count = min(hit_count, self._archives.by_relations.note_step(board, bits, rollout, length))
             self._note_damage(board, context)
         return hit_count
 
@@ -160,8 +174,8 @@ class Moments:
         self._cluster.restart(board)
         self._relations.note_restart(board, before)
         if len(self._cluster.trail) < self.max_history:
-            self._note_damage(board, self._size_bit)
+            self._note_damage(board, self._step_bit)
 
     def _note_damage(self, board: int, context: int) -> None:
         if bits := self._relations.describe_damage(board):
-            self._by_damage.note_step(board, bits | context, self.rollout_count, len(self._cluster.trail))
+            self._archives.by_damage.note_step(board, bits | context, self.rollout_count, len(self._cluster.trail))

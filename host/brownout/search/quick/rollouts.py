@@ -46,6 +46,7 @@ class Rollouts:
         self.large = LargeStates(cluster, self._links, self.moments, random)
         self.large_from_step = math.inf  # no state is made large before the cluster has taken so many steps
         self._large_step_count = 0
+        self._step_counts = Counter[int]()  # by the number of boards
         self._next_moments: list[Moment | None] = []
         self._total_timeouts, self._known_effects = 0.0, 0
         self._cued: tuple[int, int] | None = None  # a board to strike at, and after how many further messages
@@ -62,8 +63,10 @@ class Rollouts:
         try:
             self._roll_out()
         finally:
+            step_count = self.cluster.executed_call_count - first_step
+            self._step_counts[len(self.cluster.boards)] += step_count
             if self.moments.scale.key_count:
-                self._large_step_count += self.cluster.executed_call_count - first_step
+                self._large_step_count += step_count
 
     @property
     def _can_afford_large_state(self) -> bool:
@@ -99,19 +102,22 @@ class Rollouts:
         self.ending.run(boards, chances.BARE_QUORUM_DAMAGED if any(self.relations.damage) else chances.BARE_QUORUM)
 
     def _begin(self) -> Moment | None:
+        # Each size of cluster gets as many steps. More boards have more rare moments, and would else get nearly all.
+        board_count = min((setting.campaign.boards for setting in self._settings), key=self._step_counts.__getitem__)
+        settings = [setting for setting in self._settings if setting.campaign.boards == board_count]
         if not self._next_moments and self._random.random() > chances.FRESH_CLUSTER:
-            self._next_moments = [self._pick_affordable_moment()] * chances.ROLLOUTS_PER_MOMENT
+            self._next_moments = [self._pick_affordable_moment(board_count)] * chances.ROLLOUTS_PER_MOMENT
         moment = self._next_moments.pop() if self._next_moments else None
         if moment is None:
-            self.moments.begin_afresh(self._random.choice(self._settings))
+            self.moments.begin_afresh(self._random.choice(settings))
         else:
             self.moments.begin_at(moment)
         self._focus = 1 if moment is None else moment.focus
         return moment
 
-    def _pick_affordable_moment(self) -> Moment | None:
+    def _pick_affordable_moment(self, board_count: int) -> Moment | None:
         for _try in range(MAX_PICKS):
-            moment = self.moments.pick()
+            moment = self.moments.pick(board_count)
             if moment is None or not moment.scale.key_count or self._can_afford_large_state:
                 return moment
         return None
