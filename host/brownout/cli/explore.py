@@ -174,7 +174,7 @@ def exploration_to_json(
     document["acted"] = dict(sorted(result.acted.items()))
     document["limits"] = dict(sorted(result.limits.items()))
     document["demands"] = result.demands.to_json()
-    del document["novelty"], document["reached"]
+    del document["novelty"], document["reached"], document["valid_faultless"]
     document["coverage"] = result.novelty.to_json()
     for entry in (*document["violations"], *document["unknown"], *document["errors"]):
         del entry["met"], entry["limits"], entry["reached"]

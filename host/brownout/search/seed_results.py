@@ -68,6 +68,7 @@ class ExplorationResult:
     novelty: CoverageGrowth = field(default_factory=CoverageGrowth)
     limits: dict[str, int | None] = field(default_factory=dict)  # a limit of the firmware -> the seeds that reached it
     faultless: int = 0  # seeds in which no fault had an effect, and the network had no noise
+    valid_faultless: int = 0  # those of them that are valid
     redrawn: int = 0
     left_out: dict[str, str] = field(default_factory=dict)
     rollout_count: int = 0
@@ -79,9 +80,16 @@ class ExplorationResult:
 
     @property
     def verdict(self) -> str:
-        """The overall verdict: "valid" if no seed violated a check and at least one was conclusive."""
-        conclusive_count = self.tried - len(self.unknown) - len(self.errors)
-        return "invalid" if self.violations else "valid" if conclusive_count else "unknown"
+        """It is "valid" if no seed violated a check, and at least one could be judged.
+
+        A seed in which no fault had an effect does not speak for those that could not be judged.
+        """
+        if self.violations:
+            return "invalid"
+        valid_count = self.tried - len(self.unknown) - len(self.errors)
+        if self.unknown:
+            valid_count -= self.valid_faultless
+        return "valid" if valid_count else "unknown"
 
     def add_seed_result(self, result: SeedResult) -> None:
         self.tried += 1
@@ -89,6 +97,7 @@ class ExplorationResult:
         self.calls += result.calls
         self.unproven += result.unproven
         self.faultless += result.is_faultless
+        self.valid_faultless += result.is_faultless and result.verdict == "valid"
         self.redrawn += result.is_redrawn
         self.left_out |= result.left_out
         self.rollout_count += result.rollout_count

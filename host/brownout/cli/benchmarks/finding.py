@@ -39,12 +39,24 @@ def measure(
             workbench.progress(f"{bug.protocol}, {bug.name}, {label}", 0, 1)
             folder = workbench.folder / label / bug.name
             write_protocol(bug, folder, has_invariants=has_invariants)
-            cost_s = statistics.median(
-                measure_cost_of_find(folder / CAMPAIGN_FILE, one, limit_s) for one in first_seeds
-            )
+            cost_s = _measure_median_cost(folder / CAMPAIGN_FILE, first_seeds, limit_s)
             costs_s[bug.name] = cost_s if cost_s <= limit_s else None
         measurements += summarise_finds(costs_s, limit_s, label)
     return measurements
+
+
+def _measure_median_cost(campaign_file: Path, first_seeds: Sequence[int], limit_s: float) -> float:
+    """A trial ends once it has cost more than the median can be. If most trials have missed, the others are left out."""
+    costs_s: list[float] = []
+    middle = len(first_seeds) // 2
+    for count, first_seed in enumerate(first_seeds, 1):
+        costs_s.append(measure_cost_of_find(campaign_file, first_seed, limit_s))
+        costs_s.sort()
+        if count > middle:
+            limit_s = min(limit_s, costs_s[middle])
+        if sum(cost_s > limit_s for cost_s in costs_s) > middle:
+            break
+    return costs_s[middle]
 
 
 def measure_cost_of_find(campaign_file: Path, first_seed: int, limit_s: float) -> float:
