@@ -7,15 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ..checkers import check_to_json, find_violated_check
-from ..checkers.analysis.timeline.timebase import TIME_KEYS, TimeConverter, move_times
+from ..checkers import find_violated_check
 from ..config.campaign.file import Campaign
 from ..config.campaign.planner import Plan, can_follow_steps
 from ..config.campaign.planner import plan as plan_run
 from ..config.rig.file import Rig, load_rig
 from ..errors import RigError, UsageError
-from ..history.causes import Causes, FurtherCauses, ShrunkSteps, find_first_check
-from ..history.evidence_types import CHANGE_KEY, EvidenceType, evidence_time_s, evidence_type
+from ..history.causes import Causes, FurtherCauses, find_first_check
 from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import DEGRADATION_CHECK, Check, History, Verdict
 from ..history.verdict import VerdictDocument
@@ -23,12 +21,10 @@ from ..labs.simulated.network import NetworkNoise
 from ..protocols.user_code import discard_prints, user_code_location
 from .endings import Draft, iter_drafts
 from .last_inputs import list_last_inputs
-from .narration import Narrator
-from .needed_arrivals import ArrivalTrials
 from .recording import Recording
 from .shrinker import shrink_steps
-from .trials import BrokenRule, Failure, StepTrials, comes_after_steps
-from .violation import Violation
+from .telling import tell_steps
+from .trials import BrokenRule, StepTrials, comes_after_steps
 from .without_steps import find_enough_faults, list_last_changes
 
 # Work is counted in calls of the simulator, so that every machine tells the same story. A second has about 15,000.
@@ -38,8 +34,6 @@ MAX_TRIAL_CALLS = 200_000  # if they do
 PROMISING_STEPS = 150
 STORY_SEEDS = (1, 2)  # a second seed shows whether the steps are the cause, or only luck after them
 FAULT_TRIAL_CALLS = 30_000  # for leaving out whole faults, if no steps break the rule
-MAX_TOLD_STEPS = 60  # more are abridged
-MAX_TOLD_OWN_STEPS = 500  # of a campaign with steps, whose user has asked for them
 
 
 def find_causes(
@@ -153,82 +147,3 @@ def shorten_steps(campaign: Campaign, rig: Rig, seed: int, checks: Sequence[Chec
     trials = StepTrials(rig, BrokenRule.of(check), MAX_TRIAL_CALLS, absences=recording.measure_absences())
     draft = shrink_steps(iter_drafts(recording, check), trials, seeds=(seed,))
     return campaign if draft is None else replace(draft.campaign, name=campaign.name, source=campaign.source)
-
-
-def tell_steps(
-    draft: Draft, trials: StepTrials, run_times_s: Mapping[int, float], *, until_end: bool = False
-) -> ShrunkSteps | None:
-    """None if they keep the rule, or are none.
-
-    run_times_s: when the failed run took each, by label. until_end: the check is about the boards' last state.
-    """
-    narrator = Narrator(draft.campaign)
-    failure = trials.run(
-        draft.campaign,
-        has_ending=draft.needs_ending,
-        is_patient=True,
-        on_injector=narrator.attach,
-        make_testbed=narrator.make_testbed,
-    )
-    if failure is None:
-        return None
-    first = TimeConverter(failure.history).convert_times(check_to_json(failure.check)).get("first", {})
-    proof, violation = first.get("proof", []), Violation.of(failure, trials.rule, first, has_ending=draft.needs_ending)
-    violation = violation.move_to_end(failure.history) if until_end else violation
-    sentence = trials.rule.find_in(failure.check) or ""
-    steps = narrator.tell(
-        failure.history,
-        violation,
-        run_times_s,
-        find_needed=ArrivalTrials(draft, trials, narrator, sentence).find_needed,
-        max_lines=MAX_TOLD_OWN_STEPS if draft.is_from_file else MAX_TOLD_STEPS,
-    )
-    is_cited_too_early = draft.needs_ending and "at_s" in first and not failure.comes_after_steps and not until_end
-    if narrator.is_about_last_state or (is_cited_too_early and not violation.is_certain_at_once):
-        whole = tell_steps(draft._replace(needs_ending=True), trials, run_times_s, until_end=True)
-        if whole is not None:
-            return whole
-    # A time in which no message arrives can be all that a failure needs. The story then begins with its ending.
-    is_only_silence = draft.needs_ending and failure.leader.now_ns > 0
-    if not (steps or is_only_silence):
-        return None
-    later_steps = narrator.tell_ending()
-    if later_steps:  # they tell the same changes as these entries, and more of each
-        proof = [entry for entry in proof if not entry.get(CHANGE_KEY)]
-    shrunk = ShrunkSteps(
-        steps=steps,
-        later_steps=later_steps + narrator.tell_futile_messages(),
-        has_needless_arrivals=narrator.has_untold_arrivals,
-        lasting_kinds=sorted({fault.kind for fault in draft.campaign.faults}),
-        board_count=draft.campaign.boards,
-        ended_s=narrator.ended_ns / 1e9,
-        ending=_describe_ending(draft) if draft.needs_ending else "",
-        proof=_list_proof_in_ending(proof, failure) if draft.needs_ending else [],
-        sentence=sentence,
-    )
-    if "at_s" in first:
-        shrunk["found_s"] = first["at_s"]
-        if violation.in_ending_s is not None:
-            shrunk["broken_s"] = violation.in_ending_s
-    if until_end:
-        shrunk["is_at_end"] = True
-    if narrator.abridged_from:
-        shrunk["abridged_from"] = narrator.abridged_from
-    return shrunk
-
-
-def _describe_ending(draft: Draft) -> str:
-    faults = []
-    for fault in draft.campaign.faults:
-        groups = fault.groups or ([fault.select] if isinstance(fault.select, tuple) else [])
-        faults.append(f"{fault.kind} {' | '.join(map(' '.join, groups))}".strip())
-    clients = "" if draft.campaign.workload.has_load else ", and the clients are silent"
-    return "the boards run freely" + (f" under {', '.join(faults)}" if faults else "") + clients
-
-
-def _list_proof_in_ending(proof: list[dict[str, Any]], failure: Failure) -> list[dict[str, Any]]:
-    """What the check cites from after the steps, with times that leave out how long the clocks were held."""
-    moved = [move_times(entry, -failure.history.manifest["steps"]["held_s"]) for entry in proof]
-    dated = [entry for entry in moved if any(isinstance(entry.get(key), int | float) for key in TIME_KEYS)]
-    later = [entry for entry in dated if evidence_time_s(entry) > failure.leader.now_ns / 1e9]
-    return [entry for entry in later if evidence_type(entry) is not EvidenceType.FAULT]

@@ -1,11 +1,13 @@
 """The adversary: its record is the run, it leaves sound code alone, and what it finds shrinks to a few faults."""
 
+import statistics
 from collections import Counter
 from dataclasses import replace
 from random import Random
 
 import pytest
 from brownout import load_campaign, plan, read_campaign, simulate
+from brownout.cli.benchmarks import finding
 from brownout.cli.benchmarks.finding import measure, summarise_finds
 from brownout.cli.benchmarks.workbench import Workbench
 from brownout.config.campaign.toml_format import format_campaign
@@ -174,6 +176,13 @@ def test_benchmark_counts_a_miss_as_dearer_than_any_find():
     assert (share.value, share.note, share.meets_target) == (75.0, "3 of 4; missed: d", False)
     assert median.value == 22.5
     assert summarise_finds({"a": 1.0, "b": None}, 60.0, "alone")[1].value is None
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_benchmark_cuts_trials_short_without_changing_the_median(seed, monkeypatch):
+    costs_s = Random(seed).sample(range(1, 40), 5)
+    monkeypatch.setattr(finding, "measure_cost_of_find", lambda _file, index, limit_s: min(costs_s[index], limit_s + 1))
+    assert finding._measure_median_cost(None, range(5), 20) == min(statistics.median(costs_s), 21)
 
 
 @pytest.mark.long

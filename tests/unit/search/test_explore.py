@@ -232,6 +232,17 @@ def test_search_without_conclusive_seeds_is_unknown() -> None:
     assert search.verdict == "invalid"
 
 
+def test_seed_without_a_fault_does_not_outvote_unknown_seeds() -> None:
+    search = ExplorationResult("demo")
+    search.add_seed_result(SeedResult(1, "valid", is_faultless=True))
+    assert search.verdict == "valid"
+    search.add_seed_result(SeedResult(2, "unknown", unknown=("one valve",)))
+    assert search.verdict == "unknown"
+    search.add_seed_result(SeedResult(3, "valid"))
+    search.add_seed_result(SeedResult(4, "unknown", unknown=("one valve",), is_faultless=True))
+    assert search.verdict == "valid"
+
+
 def test_interrupt_prints_partial_results() -> None:
     process = subprocess.Popen(
         [*BROWNOUT_ARGV, "explore", "commit", "--seeds", "1..1000000", "--jobs", "2"],
