@@ -106,8 +106,8 @@ def tell_again(failure, tmp_path):
 
 
 def test_story_whose_budget_ends_has_the_restart_and_the_last_changes(failure, tmp_path, monkeypatch):
-    for name, limit in (("FIRST_TRIAL_CALLS", 1), ("MAX_TRIAL_CALLS", 1), ("MAX_TOLD_STEPS", 10)):
-        monkeypatch.setattr(f"brownout.shrinking.causes.{name}", limit)
+    for name, limit in (("causes.FIRST_TRIAL_CALLS", 1), ("causes.MAX_TRIAL_CALLS", 1), ("telling.MAX_TOLD_STEPS", 10)):
+        monkeypatch.setattr(f"brownout.shrinking.{name}", limit)
     story = tell_again(failure, tmp_path)
     assert story.is_cut_short and "the last faults and changes" in story.heading and len(story.steps) < 35
     texts = [step.text for step in story.steps if step.boards == ("b3",)]
