@@ -31,7 +31,7 @@ from ..verdicts.search_check import add_search_check
 from .planning import PlannedRun
 
 HEALED_NOTE = "the rig is healed: no fault is left"
-LAST_JUDGING_S = 3.0  # after SIGTERM
+LAST_JUDGING_S = 2.0  # after SIGTERM
 JUDGING_SO_FAR = "judging the run so far"
 
 

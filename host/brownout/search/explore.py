@@ -85,7 +85,8 @@ def explore_seeds(
     exploration = ExplorationResult(campaign.name)
     started_s = time.monotonic()
     job = SwarmJob(campaign, rig, stop_at_first, None if time_limit_s is None else started_s + time_limit_s)
-    is_check_due = check_repeatability and not campaign.subject.runs_in_this_process
+    # A program may read the host's clock. A MicroPython project cannot, and each of its runs is dear.
+    is_check_due = check_repeatability and not campaign.subject.runs_in_this_process and campaign.under_test is None
     try:
         workers = DaskWorkers(job, dask_address, [(campaign, rig)]) if dask_address else start_workers(job, jobs)
         with closing(workers), interrupt_at(job.deadline_s and job.deadline_s + LAST_SEED_GRACE_S):

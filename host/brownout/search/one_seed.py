@@ -20,7 +20,6 @@ from ..labs.simulated.runs import Simulated
 from ..protocols.coverage import record_coverage
 from ..protocols.user_code import discard_prints, user_code_location
 from ..util.processor_time import read_processor_s
-from .adversary.attack import Attack
 from .assumptions import list_changed_settings
 from .blame import shows_hang
 from .coverage import coverage_states
@@ -83,7 +82,7 @@ def _run_and_summarise(campaign: Campaign, rig: Rig, seed: int) -> SeedResult:
         rollout_count=find.rollout_count,
         reached=frozenset(reached),
         filling_requests=filling_requests or find.filling_requests,
-        is_faultless=not acted and (isinstance(drawn, Attack) or drawn.noise.is_disabled),
+        is_faultless=not acted and (not isinstance(drawn, SwarmRun) or drawn.noise.is_disabled),
     )
 
 

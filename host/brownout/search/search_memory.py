@@ -19,10 +19,18 @@ def locate_memory(campaign: Campaign) -> Path:
     files = [*Path(__file__).parents[1].rglob("*.py"), *resources.firmware_package_directory().rglob("*.py")]
     if campaign.checker is not None:
         files += list_imported_files(campaign.checker, campaign.sources[campaign.checker])
+    project_files: dict[str, bytes] = {}
+    if campaign.under_test is not None:
+        from ..labs.components.flash_image import ROM
+        from ..subjects.own_firmware.projects.stored import ProjectCopy
+
+        files += ROM.rglob("*.py")
+        project_files = ProjectCopy(campaign.under_test).files
     versions = sorted((str(file), (status := file.stat()).st_mtime_ns, status.st_size) for file in files)
     # A `keys` that is written out limits the search, although it may equal the default.
     written = repr(campaign.document.values) if campaign.document is not None else ""
     inputs = [format_campaign(campaign), written, campaign.source, dict(campaign.sources), versions]
+    inputs += [{name: hashlib.sha256(data).hexdigest() for name, data in project_files.items()}]
     return cache_folder("searches") / f"{hashlib.sha256(json.dumps(inputs).encode()).hexdigest()}.json"
 
 

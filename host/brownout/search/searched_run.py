@@ -1,4 +1,4 @@
-"""Runs a campaign together with the short search of its protocol, which gives the run its check `search`.
+"""Runs a campaign together with the short search of its protocol or application, which gives it the check `search`.
 
 In the simulator the search follows the run, and is needless if that has failed. On a rig in real time it comes first,
 so that no night is spent on a bug that seconds would find.
@@ -36,14 +36,33 @@ FAULT_WORDS = {
     "hold": "delays",
     "duplicate": "duplicates",
 }
+APPLICATION_FAULT_WORDS = {
+    **dict.fromkeys(("cut", "blackout", "cut_mid_write"), "power cuts"),
+    "one_way": "partitions",
+    "delay": "delays",
+}
 
 
 def is_search_due(campaign: Campaign) -> bool:
     """A campaign with `expects`, operations or steps aims at one case, and one without faults only measures."""
-    has_firmware = campaign.program is None and campaign.under_test is None  # those are registered like protocols
-    has_own_protocol = has_firmware and bool(custom_protocols(campaign.protocols))
     is_aimed = bool(campaign.expects or campaign.steps or campaign.workload.operations)
-    return campaign.checks.search and has_own_protocol and bool(campaign.kinds) and not is_aimed
+    if (under_test := campaign.under_test) is not None:
+        is_aimed = is_aimed or bool(under_test.on_time or under_test.only or campaign.chance or campaign.waits)
+        has_own_code = under_test.is_application and not campaign.subject.why_not_simulated
+    else:
+        has_own_code = campaign.program is None and bool(custom_protocols(campaign.protocols))
+    return campaign.checks.search and has_own_code and bool(campaign.kinds) and not is_aimed
+
+
+def search_for_run(campaign: Campaign, rig: Rig, progress: Progress) -> SearchOutcome:
+    """rig: a simulated one. The searches are imported late, since most runs recall their result."""
+    if campaign.under_test is not None:
+        from .application_search import search_application
+
+        return search_application(campaign, rig, progress)
+    from .short_search import search_briefly
+
+    return search_briefly(campaign, rig, progress)
 
 
 class SearchedCampaign:
@@ -76,9 +95,7 @@ class SearchedCampaign:
             memory = search_memory.locate_memory(self._searched)
             if (record := search_memory.recall(memory)) is not None:
                 return record
-            from .short_search import search_briefly
-
-            self._outcome = search_briefly(self._searched, load_rig("sim"), self._progress)
+            self._outcome = search_for_run(self._searched, load_rig("sim"), self._progress)
         except Exception as error:  # the run must get its own verdict, whatever goes wrong here
             return SearchRecord(status=NOT_TESTED, detail=f"the search has failed: {type(error).__name__}: {error}")
         if self._outcome.counterexample is not None:
@@ -123,6 +140,9 @@ def _describe_pass(campaign: Campaign, outcome: SearchOutcome) -> SearchRecord:
     effort = _count_effort(outcome)
     faults = [word for kind, word in FAULT_WORDS.items() if kind not in list_excluded_kinds(campaign)]
     faults = faults if outcome.board_count > 1 else [word for word in faults if word == FAULT_WORDS["reset"]]
+    if campaign.under_test is not None:
+        words = (FAULT_WORDS.get(kind) or APPLICATION_FAULT_WORDS.get(kind, kind) for kind in outcome.fault_kinds)
+        faults = sorted(set(words))
     runs = f"{effort['runs']:,} short runs of {format_count(outcome.board_count, 'board')}"
     parts = [f"no violation in {runs}" + (f" with {join_names(faults)}" if faults else "")]
     if outcome.filling_requests:

@@ -20,6 +20,7 @@ from ..history.types import Check, Verdict
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..protocols.registry import single_board_config
+from .adversary.applications.attack import ApplicationAttack, can_attack_application
 from .adversary.attack import Attack
 from .assumptions import pin_settings
 from .blame import are_settings_to_blame, shows_hang
@@ -34,9 +35,10 @@ from .themes import ADVERSARY_THEME, choose_theme
 
 UNREPEATED = "repetition"  # in place of a check's name, for a violation that its record did not repeat
 THEME_PERIOD = 5  # with a user's code, one seed in so many has a theme in place of the adversary
+DrawnRun = Attack | ApplicationAttack | SwarmRun
 
 
-def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
+def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> DrawnRun:
     """Decides between the adversary and a theme, and draws what that needs.
 
     A user's code gets the adversary in most seeds. The others keep the campaign's own kinds of fault, and odd clients.
@@ -44,8 +46,11 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> Attack | SwarmRun:
     campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={}, steps=())
     load_code_of(campaign)
     if campaign.under_test is not None:
+        turn, remainder = divmod(seed, THEME_PERIOD) if can_attack_application(campaign, rig) else (seed, 0)
+        if remainder:
+            return ApplicationAttack(campaign, rig, seed)
         boards = [board.name for board in choose_boards(rig, campaign.name, campaign.voters, 0, 0)]
-        return SwarmRun(draw_outage_campaign(campaign, boards, seed), NetworkNoise())
+        return SwarmRun(draw_outage_campaign(campaign, boards, turn), NetworkNoise())
     can_attack = rig.place.imports_firmware and campaign.boards > 1
     if can_attack and has_own_code(campaign):
         turn, remainder = divmod(seed, THEME_PERIOD)
@@ -61,7 +66,7 @@ def draw_run_for_rig(rig: Rig, campaign: Campaign, seed: int) -> SwarmRun:
     if find.campaign is not None:
         return SwarmRun(find.shorten().campaign if find.shorten else find.campaign, NetworkNoise())
     drawn = draw_seed(campaign, rig, seed)
-    if isinstance(drawn, Attack) or _draws_own_options(campaign, rig):
+    if not isinstance(drawn, SwarmRun) or _draws_own_options(campaign, rig):
         with suppress(RigError):  # boards that do not start fail in the same way when the campaign is run
             drawn = simulate_seed(campaign, drawn, rig, seed).drawn
     return drawn if isinstance(drawn, SwarmRun) else SwarmRun(drawn.campaign, NetworkNoise(), drawn.campaign.duration_s)
@@ -109,7 +114,7 @@ def plan_seed(campaign: Campaign, rig: Rig, seed: int) -> tuple[Plan, NetworkNoi
 
 
 class SeedRun(NamedTuple):
-    drawn: Attack | SwarmRun
+    drawn: DrawnRun
     simulated: Simulated
     is_redrawn: bool
 
@@ -118,7 +123,7 @@ def _draws_own_options(campaign: Campaign, rig: Rig) -> bool:
     return bool(custom_protocol_names(campaign)) and rig.place.imports_firmware
 
 
-def simulate_seed(campaign: Campaign, drawn: Attack | SwarmRun, rig: Rig, seed: int) -> SeedRun:
+def simulate_seed(campaign: Campaign, drawn: DrawnRun, rig: Rig, seed: int) -> SeedRun:
     """If the drawn settings are to blame for a violation, the seed is drawn again with the user's own."""
     simulated = _simulate_drawn_run(drawn, rig, seed)
     if simulated.verdict == "invalid" and _draws_own_options(campaign, rig) and not shows_hang(simulated):
@@ -129,7 +134,7 @@ def simulate_seed(campaign: Campaign, drawn: Attack | SwarmRun, rig: Rig, seed: 
     return SeedRun(drawn, simulated, False)
 
 
-def _simulate_drawn_run(drawn: Attack | SwarmRun, rig: Rig, seed: int) -> Simulated:
+def _simulate_drawn_run(drawn: DrawnRun, rig: Rig, seed: int) -> Simulated:
     if isinstance(drawn, SwarmRun):
         return simulate(plan(drawn.campaign, rig, seed), rig, weather=drawn.noise, traced=False)
     simulated = drawn.run()

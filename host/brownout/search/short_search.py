@@ -46,11 +46,12 @@ class SearchOutcome:
     filling_requests: int = 0
     exceeded_sizes: str = ""
     left_out: dict[str, str] = field(default_factory=dict)
+    fault_kinds: set[str] = field(default_factory=set)  # that the search of an application has used
 
     @property
     def has_judged(self) -> bool:
         """Whether a pass means that all the campaign's checks were applied."""
-        return bool(self.attack_count if self.left_out else self.rollout_count)
+        return bool(self.attack_count if self.left_out or self.fault_kinds else self.rollout_count)
 
 
 def search_briefly(campaign: Campaign, rig: Rig, progress: Progress) -> SearchOutcome:

@@ -49,7 +49,7 @@ def format_campaign(campaign: Campaign, comment: str = "", *, is_compact: bool =
         sections.append(format_table("[nemesis]", vars(campaign.nemesis)))
     check_limits = {key: value for key, value in vars(campaign.checks).items() if has_clients and value not in ({}, "")}
     check_limits = _omit_defaults(check_limits, {**defaults, "search": CheckLimits.search})
-    for key in () if has_clients else ("converge_within_s", "unjudged_faults_percent"):
+    for key in () if has_clients else ("converge_within_s", "unjudged_faults_percent", "allow_idle_faults", "search"):
         if getattr(campaign.checks, key) != getattr(CheckLimits, key):
             check_limits[key] = getattr(campaign.checks, key)
     if check_limits or campaign.checker:

@@ -118,6 +118,7 @@ class UnderTest:
     state, leads, follows, inputs: see shared_state.py. needs: board or OTHERS -> those without which it cannot work.
     observe: see observed_values.py. has_rules: the user's check file asks for observations; this is no key of a file.
     requests: see request_forms.py. values: names that `files` may use.
+    on_time: no fault, input or request waits for the boards.
     """
 
     works: HealthCheckSpec
@@ -171,6 +172,7 @@ class UnderTest:
     values: Mapping[str, Any] = field(default_factory=dict)
     fresh_files: bool = False
     skip_virtual: bool = False
+    on_time: bool = False
 
     @classmethod
     def from_json(cls, document: Mapping[str, Any]) -> UnderTest:
@@ -211,6 +213,11 @@ class UnderTest:
     def is_observed(self) -> bool:
         """Whether the boards' observations are recorded. `state` alone counts as one only for the sake of rules."""
         return bool(self.observe or (self.has_rules and self.state))
+
+    @property
+    def is_application(self) -> bool:
+        """Whether it has observations or requests, and so is judged by more than its coming back."""
+        return self.is_observed or bool(self.requests)
 
     def list_observed_values(self, board: str) -> dict[str, ObservedValue]:
         return {name: value for name, value in self.observe.items() if not value.boards or board in value.boards}
@@ -481,6 +488,7 @@ UNDER_TEST_KEYS = TableKeys(CAMPAIGN_FILE, "[under_test]", "Makes the campaign a
         " faults are skipped; by default there is no limit", None),
     "notice_within_s": Key(seconds_in(0, 7200), "how long a board may take to notice a [dead connection]"
                            "(outage-tests.md#dead-connections), before its time to recover begins", None),
+    "on_time": Key(BOOLEAN, "faults do not wait for boards to recover. The search sets it", UnderTest.on_time),
     "by_kind": Key(BOOLEAN, "if true, each [kind of outage](outage-tests.md#kinds-of-outage) is tried on freshly"
                    " started boards, so that one failure hides no other", UnderTest.by_kind),
     "labs": Key(integer_in(0, 100),

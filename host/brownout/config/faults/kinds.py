@@ -567,7 +567,7 @@ NEMESIS_KINDS = kinds_where(lambda kind: kind.allowed_in_nemesis)  # the kinds t
 # Faults that act on a board from outside, and so work with any firmware.
 BLACK_BOX_FAULTS = (
     *("cut", "cycle", "power_flap", "blackout", "reset", "cut_mid_write", "sag", "pause", "uptime", "jump"),
-    *("isolate", "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "roaming"),
+    *("isolate", "split", "one_way", "loss", "delay", "bandwidth", "link_flap", "roaming", "duplicate"),
     *("broker_kill", "broker_stall", "broker_off", "broker_refuse", "broker_drop", "retained_command", "unplug"),
     *WORLD_KINDS,
 )

@@ -11,6 +11,7 @@
     requests.py   which requests clients make
     moves.py      carries that out, and records it as faults and operations
     attack.py     runs all this for one seed
+    applications/ the same for a MicroPython application, which is seen and struck only from outside
 
 The record is an ordinary campaign. With the same seed it gives the same run without the adversary, so it can be read,
 run and shrunk like any other.

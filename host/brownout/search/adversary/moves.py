@@ -141,7 +141,7 @@ class Moves:
             self.active_cuts.remove(move)
 
     def _add_move(self, spec: FaultSpec, from_ms: int, until_ms: int) -> Move:
-        planned = self._planner.plan_fault(_with_times(spec, from_ms, until_ms))
+        planned = self._planner.plan_fault(with_times(spec, from_ms, until_ms))
         self._moves.append(Move(spec, from_ms, until_ms, replace(planned, id=f"move{len(self._moves)}")))
         return self._moves[-1]
 
@@ -175,7 +175,7 @@ class Moves:
             if from_ns <= arrival.at_ns < until_ns and arrival.source in sources
         ]
         # Copies with the same delay could arrive in the same nanosecond, and then in another order than in the script.
-        late_ms = _reserve_next(self._late_times_ms, self.next_ms - from_ms)
+        late_ms = reserve_next(self._late_times_ms, self.next_ms - from_ms)
         for arrival in originals:
             self._network.deliver_late_copy(arrival.at_ns, late_ms, arrival.deliver, arrival.data)
         senders = tuple(sorted({arrival.source for arrival in originals}))
@@ -202,7 +202,7 @@ class Moves:
     # Clients.
 
     def request(self, client: int, operation: str, key: str, board: str) -> None:
-        at_ms = _reserve_next(self._request_times_ms, self.next_ms)
+        at_ms = reserve_next(self._request_times_ms, self.next_ms)
         self._operations.append(PlannedOperation(at_ms / 1e3, client, operation, key, boards=(board,)))
         self.workload.extend_script(self._operations[-1])
 
@@ -210,7 +210,7 @@ class Moves:
         """Sends an earlier request to a board again, unless it was refused: it might then succeed after all."""
         delays_s = self._repeats.setdefault(entry.at_s, {})
         if pending.has_ended and pending.operation.outcome is not Outcome.FAIL and board not in delays_s:
-            at_ms = _reserve_next(self._request_times_ms, self.next_ms)
+            at_ms = reserve_next(self._request_times_ms, self.next_ms)
             delays_s[board] = round(at_ms / 1e3 - entry.at_s, 3)
             self.workload.repeat_request(pending, board, delays_s[board])
 
@@ -229,7 +229,7 @@ class Moves:
                 self._lift(move)
         operations = [replace(entry, again=self._repeats.get(entry.at_s, entry.again)) for entry in self._operations]
         operations.sort(key=lambda entry: entry.at_s)
-        faults = tuple(_with_times(move.spec, move.from_ms, move.until_ms) for move in self._list_effective_moves())
+        faults = tuple(with_times(move.spec, move.from_ms, move.until_ms) for move in self._list_effective_moves())
         duration_ms = max(round((self._engine.now_ns - self._began_ns) / MS_NS), self.last_move_ms, MIN_DURATION_MS)
         return replace(self._campaign.doing(operations), faults=faults, duration_s=duration_ms / 1e3)
 
@@ -252,11 +252,11 @@ class Moves:
                 yield FaultRecord(fault.id, fault.kind, stage, at_ns, from_ns, fault.boards, support, evidence)
 
 
-def _with_times(spec: FaultSpec, from_ms: int, until_ms: int) -> FaultSpec:
+def with_times(spec: FaultSpec, from_ms: int, until_ms: int) -> FaultSpec:
     return replace(spec, at_s=from_ms / 1e3, for_s=(until_ms - from_ms) / 1e3)
 
 
-def _reserve_next(reserved: set[int], lowest: int) -> int:
+def reserve_next(reserved: set[int], lowest: int) -> int:
     """Returns the lowest number from this one up that is not reserved yet, and reserves it."""
     number = next(number for number in itertools.count(lowest) if number not in reserved)
     reserved.add(number)

@@ -34,7 +34,7 @@ class RequestMix:
         self._has_rumours = bool(load.rumours_per_s)
         self._weights = [rates[name] * random.choice(WEIGHT_FACTORS) for name in self.names]
         self._all_key_count = load.keys
-        self._key_count = min(load.keys, random.choice((1, 2, MAX_KEYS, MAX_KEYS)))
+        self.key_count = min(load.keys, random.choice((1, 2, MAX_KEYS, MAX_KEYS)))
 
     def draw_name(self, random: Random) -> str:
         return random.choices(self.names, self._weights)[0]
@@ -42,7 +42,7 @@ class RequestMix:
     def draw_first_request(self, client: int, random: Random) -> tuple[str, str]:
         """The first clients take each kind of operation once, because the closing examination asks for those used."""
         name = self.names[client - 1] if client <= len(self.names) else self.draw_name(random)
-        return self.draw_request(name, OperationContext(random, client, 1, self._key_count, {}))
+        return self.draw_request(name, OperationContext(random, client, 1, self.key_count, {}))
 
     def draw_request(self, name: str, context: OperationContext, has_any_key: bool = False) -> tuple[str, str]:
         """Returns (operation, key): the named operation, or the one that has to come before it for this client."""
@@ -50,7 +50,7 @@ class RequestMix:
         if spec.after and spec.after not in context.last_seen:
             spec = self.specs[spec.after]
         draw_key = random_gossip_key if self._has_rumours and name in GOSSIP_OPERATIONS else spec.key
-        return spec.name, draw_key(replace(context, key_count=self._all_key_count if has_any_key else self._key_count))
+        return spec.name, draw_key(replace(context, key_count=self._all_key_count if has_any_key else self.key_count))
 
     def choose_board(self, name: str, client: int, preferred: str, boards: Sequence[str]) -> str:
         """Some data types promise something only to a client that always asks the same board."""

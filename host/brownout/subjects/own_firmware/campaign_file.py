@@ -28,7 +28,7 @@ from .serving.campaign import add_clients
 
 TABLES = ("campaign", "under_test", "fault", "wait", "nemesis", "checks", "sweep", "sim", "chance")
 CLIENT_TABLES = ("workload", "operation", "load")
-LIMIT_KEYS = ("converge_within_s", "unjudged_faults_percent")
+LIMIT_KEYS = ("converge_within_s", "unjudged_faults_percent", "allow_idle_faults", "search")
 
 
 def parse_outage_campaign(document: TomlTable) -> Campaign:

@@ -80,6 +80,13 @@ def _adapt_boot_rom():
     rom.open = lambda file, mode: _FlashNoise() if file == "/dev/urandom" else open(file, mode)
     for name in ("readblocks", "writeblocks", "ioctl"):
         setattr(rom.Region, name, _make_uninterruptible(getattr(rom.Region, name)))
+    begin_operation = rom.Flash._begin_operation
+
+    def note_and_begin_operation(flash):
+        turns.note_flash_operation()
+        return begin_operation(flash)
+
+    rom.Flash._begin_operation = note_and_begin_operation
 
 
 def start_clock():

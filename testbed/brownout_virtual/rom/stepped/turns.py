@@ -26,12 +26,14 @@ _MAX_CALLBACKS = const(8)  # as in the scheduler of an ESP32 or a Pico
 _SPARE_STACK_BYTES = const(8000)  # enough for `_count_branches` to end a turn
 _LAST_CALL_BYTES = const(500)  # about what one call of a function takes
 _SHOW_STACKS = const(-1)  # in place of the horizon
-_TAKEN_BYTES, _IS_DEAF = const(4), const(5)  # places in a message
+# The places of the numbers that end each message.
+_TAKEN_BYTES, _IS_DEAF, _FLASH_COUNT = const(4), const(5), const(6)
+_REQUESTS_BEFORE_FLASH, _CONSOLE_BEFORE_FLASH = const(7), const(8)
 _WAIT, HALT, READ, PEEK, READ_LINE = range(5)
 
 _to_lab, _from_lab, requests, now_us, SEED, KEEPS_TASKS, KEEPS_ERRORS_FROM_US = map(int, os.getenv("STEPPED").split())
 _to_lab, _from_lab, requests, _console = open(_to_lab, "wb"), open(_from_lab, "rb"), open(requests, "wb"), open(1, "wb")
-_message, _answer = array("q", (0,) * 6), array("q", (0,) * 8)
+_message, _answer = array("q", (0,) * 9), array("q", (0,) * 8)
 _fetched = memoryview(bytearray(4096))  # allocated once, so that a MemoryError leaves nothing in the pipe
 # The data that has come with the turn, and lies in `_fetched`: its descriptor, its size, and how much has been read.
 _ahead_descriptor = -1
@@ -235,6 +237,14 @@ def _run_callbacks():
     _is_in_callback = False
 
 
+def note_flash_operation():
+    """Tells the lab of it, and where the turn's first lies among requests and output. It allocates nothing."""
+    if not _message[_FLASH_COUNT]:
+        _message[_REQUESTS_BEFORE_FLASH] = requests.tell()
+        _message[_CONSOLE_BEFORE_FLASH] = _console.tell()
+    _message[_FLASH_COUNT] += 1
+
+
 def report_closed_sockets():
     """The garbage collector closes sockets too, so this asks the kernel."""
     for descriptor, _events in descriptors.ipoll(0):
@@ -247,7 +257,7 @@ def end_turn(until_us):
     global wifi_gone_ms, _ahead_descriptor, _ahead_bytes
     report_closed_sockets()
     # The lab empties both files after each turn. If there is nothing in them, it need not know of a short wait.
-    if until_us < _horizon_us and not requests.tell() and not _console.tell():
+    if until_us < _horizon_us and not requests.tell() and not _console.tell() and not _message[_FLASH_COUNT]:
         now_us = until_us
     else:
         ask_lab(_WAIT, now_us, until_us)
@@ -276,6 +286,7 @@ def ask_lab(kind, first, second):
     _message[2], _message[3] = first, second
     _to_lab.write(_message)
     _from_lab.readinto(_answer)
+    _message[_FLASH_COUNT] *= kind >= READ  # a read does not end the turn
 
 
 def take_ahead(descriptor, size):

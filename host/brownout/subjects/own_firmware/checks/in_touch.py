@@ -40,9 +40,9 @@ def _describe_missing_join(run: Run, join: Expectation, from_ns: int) -> Diagnos
 
 
 def report_lost_contacts(run: Run, findings: Findings) -> None:
-    """Contacts are recorded only without `state` and `leads`, which show more."""
+    """Contacts are recorded only without `state` and `leads`, which show more. A timetable does not wait for them."""
     under_test = under_test_config(run)
-    if under_test.state_signs:
+    if under_test.state_signs or under_test.on_time:
         return
     log = ContactLog(under_test)
     log.feed(run.of(HEARD))

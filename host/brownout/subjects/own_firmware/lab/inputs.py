@@ -56,6 +56,7 @@ class InputGiver:
     """Gives each of `due_inputs` when it is due, and any other on request. It stops with the testbed's requester.
 
     testbed: one with HealthCheckMixin. expects_requests: whether `give` may still be called.
+    is_too_late: for a campaign whose end is not known in advance.
     """
 
     def __init__(
@@ -64,7 +65,9 @@ class InputGiver:
         due_inputs: Iterator[DueInput],
         is_due: Callable[[DueInput], bool],
         expects_requests: Callable[[], bool] = lambda: False,
+        is_too_late: Callable[[DueInput], bool] = lambda _due: False,
     ) -> None:
+        self._is_too_late = is_too_late
         self._testbed, self._due_inputs, self._is_due = testbed, due_inputs, is_due
         self._inputs: dict[int, BoardInput] = dict(enumerate(testbed.under_test.inputs))
         self._publish: Publish | None = (
@@ -92,9 +95,11 @@ class InputGiver:
 
     def _give_inputs(self) -> None:
         for due in self._due_inputs:
-            while not self._is_due(due):
+            while not (self._is_due(due) or self._is_too_late(due)):
                 if not self._wait():
                     return
+            if self._is_too_late(due):
+                break
             self.give(due, self._inputs[due.index_in_campaign])
         while (self._expects_requests() or self._releases_ns or self._repeats) and self._wait():
             continue

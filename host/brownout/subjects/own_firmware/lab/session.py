@@ -12,6 +12,7 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any
 
+from ....config.campaign.planner import Plan
 from ....errors import TerminationInterrupt
 from ....execution.faults.injector import FaultInjector
 from ....execution.ruled_session import RuledSession
@@ -23,6 +24,7 @@ from .injector import POLL_INTERVAL_S, RecoveryAwareInjector
 from .inputs import InputGiver, iter_due_inputs, start_endless_inputs
 from .outage_script import OutageScriptInjector, has_script
 from .recovery_monitor import RecoveryMonitor
+from .timetable import TimetableInjector
 
 PROGRESS_INTERVAL_S = 600.0
 POST_RECOVERY_NS = 1_000_000_000  # the last sign of work must come this long after the boards have recovered
@@ -34,6 +36,7 @@ class OutageSession(RuledSession):
     testbed: Any
     announces_end = False
     was_interrupted = False  # whether Ctrl-C ended the campaign early
+    adversary: Callable[[], None] | None = None  # a task beside the campaign, which may call `adopt_plan`
     _recovery: RecoveryMonitor
     _is_any_link_undecided: Callable[[], bool]
     _inputs: InputGiver | None = None
@@ -49,6 +52,13 @@ class OutageSession(RuledSession):
         assert self.plan.under_test is not None
         return {**super().initial_manifest(), "under_test": asdict(self.plan.under_test)}
 
+    def adopt_plan(self, plan: Plan) -> None:
+        """For a search, whose plan has gained all the steps that it has added to the timetable."""
+        assert plan.under_test is not None and isinstance(self.injector, TimetableInjector)
+        self.plan, self.injector.duration_s = plan, plan.duration_s
+        self.manifest["under_test"] = asdict(plan.under_test)
+        self.record.write_plan(plan.to_document())
+
     def raise_background_error(self) -> None:
         super().raise_background_error()
         require_capable_broker(self.testbed.observer.sessions.lacking_features)
@@ -61,11 +71,18 @@ class OutageSession(RuledSession):
         return self.testbed.requester
 
     def create_injector(self, workload: Any, start_ns: int) -> FaultInjector:
+        if self.testbed.under_test.on_time:
+            return self.create_timetable(None, start_ns)
         if has_script(self.plan):
             return OutageScriptInjector(
                 self.testbed, self.plan, self.record.append_fault, start_ns, self.coming_faults, self.first_s
             )
         return RecoveryAwareInjector(self.testbed, self.coming_faults, self.record.append_fault, start_ns)
+
+    def create_timetable(self, workload: Any, start_ns: int) -> TimetableInjector:
+        return TimetableInjector(
+            self.testbed, self.plan, self.record.append_fault, start_ns, self.coming_faults, self.first_s, workload
+        )
 
     def start_watch(self) -> None:
         """Also begins to give the campaign's inputs, and to follow the boards' state."""
@@ -100,8 +117,9 @@ class OutageSession(RuledSession):
             (due for due in due_inputs if entries[due.index_in_campaign].every_s and due.at_s >= self.first_s),
             is_due=lambda due: injector.campaign_clock.elapsed_s() >= due.at_s,
             expects_requests=lambda: injector.has_steps_left,
+            is_too_late=lambda due: due.at_s >= self.inputs_until_s,
         )
-        if isinstance(injector, OutageScriptInjector):
+        if isinstance(injector, OutageScriptInjector | TimetableInjector):
             injector.giver = self._inputs
         start_endless_inputs(self.testbed)
 
@@ -111,10 +129,12 @@ class OutageSession(RuledSession):
         reporter = self.testbed.clock.start(
             partial(self._report_progress_periodically, stop_signal), "tells how far it is"
         )
+        if self.adversary is not None:
+            self.testbed.clock.start(self.adversary, "adversary")
         try:
             with self._catch_first_interrupt():
-                name, duration_s = f"campaign {self.plan.campaign}", self.plan.duration_s
-                while (elapsed_s := (self.testbed.now_ns() - start_ns) / 1e9) < duration_s:
+                name = f"campaign {self.plan.campaign}"
+                while (elapsed_s := (self.testbed.now_ns() - start_ns) / 1e9) < (duration_s := self.plan.duration_s):
                     self.on_campaign_tick()
                     if self.testbed.has_missed_too_often or self.should_end_early():
                         break

@@ -23,6 +23,7 @@ from ....labs.simulated.engine import SimEngine
 from ....labs.simulated.testbed import VirtualTimeTestbed
 from ....labs.virtual.switches import LabControlClient, build_lab_switches
 from ....util.clock import Clock
+from ..boards.simulated.actions import ActionListener
 from ..boards.simulated.board import ProgramStop
 from ..boards.simulated.lab import SimulatedLab as SimulatedLab
 from ..projects.activity import OVERFLOWS_KEY
@@ -97,6 +98,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
     inspected_board = ""  # the one whose stacks will be taken
     keeps_errors_from_ns: int | None = None  # on that board
     connect: Any = None  # there are no clients
+    on_action: ActionListener | None = None  # set it before the boards start
     _is_collection_due = False
 
     def __init__(self, rig: Rig, plan: Plan, directory: Path | None, progress: Progress) -> None:
@@ -155,6 +157,7 @@ class SimulatedProjectTestbed(HealthCheckMixin, VirtualTimeTestbed):
         self.lab.proxy.on_event = self._collect_link_events_soon
         for name, board in self.boards.items():
             board.on_stop = partial(self._on_program_stop, name)
+            board.on_action = self.on_action
         if self.inspected_board:
             self.boards[self.inspected_board].keeps_tasks = True
             self.boards[self.inspected_board].keeps_errors_from_ns = self.keeps_errors_from_ns

@@ -26,7 +26,7 @@ from ....errors import CannotStartError, RigError, TerminationInterrupt, UsageEr
 from ....util.dropped_interrupts import raise_dropped_interrupts
 
 STOP_REQUEST_COUNT = 3
-STOP_WITHIN_S = 7.0  # a trial on a busy machine takes some seconds to close its lab and its record
+STOP_WITHIN_S = 6.0  # a trial on a busy machine takes some seconds to close its lab and its record
 TrialError = RigError | UsageError
 Job = Callable[..., object]
 SHARED_MODULES = (".session", ".testbed", "..report", "....labs.virtual.kind")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import re
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -87,6 +87,7 @@ class RequestChannel:
         self._lock = threading.Lock()
         self._handler: MessageHandler = lambda _topic, _payload: None
         self._publish: Publish | None = None
+        self.on_send: Callable[[str, str], None] = lambda _board, _text: None  # for each try of a request
         self._compile = lru_cache(maxsize=64)(self._compile_pattern)
 
     def connect(self, _subscriptions: object, handler: MessageHandler) -> RequestChannel:
@@ -118,6 +119,7 @@ class RequestChannel:
             is_for_all = bool(form.topic) and not form.sends("board")
             request.boards = list(dict.fromkeys([board, *(self._testbed.names if is_for_all else request.boards)]))
             request.messages.add((request_topic, text))
+        self.on_send(board, text)
         if name in self._changing_names:
             self._testbed.observer.record_input(board, f'"{text}"', CLIENTS_ENTRY)
         with suppress(RigError):  # a fault may have taken the cable or the broker away

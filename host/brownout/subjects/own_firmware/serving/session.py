@@ -7,11 +7,13 @@ replicas adds the clients, the heals, the further round and the closing examinat
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from functools import cached_property
 from typing import Any
 
 from ....config.campaign.planner import Plan
 from ....config.campaign.request_forms import RequestForm
+from ....config.campaign.workload import WorkloadPlan
 from ....execution.base_session import BaseSession, RunStoppedError
 from ....execution.clients import Workload
 from ....execution.faults.injector import FaultInjector
@@ -19,6 +21,7 @@ from ....execution.session import RunSession
 from ..checks.clients import HELD_DATA, HELD_DATA_KEY
 from ..lab.outage_script import has_script
 from ..lab.session import OutageSession
+from ..lab.timetable import TimetableInjector
 from .channel import ApplicationWireFormat, RequestChannel
 from .heals import ApplicationAgreement
 from .injectors import ServingInjector, ServingScript
@@ -46,8 +49,9 @@ class ClientsOnlySession(RunSession):
 
 class ServingSession(OutageSession, ClientsOnlySession):
     testbed: Any
-    injector: ServingInjector
+    injector: ServingInjector | TimetableInjector
     _returns: ReturnWatch
+    on_request: Callable[[str, str], None] = staticmethod(lambda _board, _text: None)  # set it before the run
 
     @cached_property
     def _forms(self) -> dict[str, RequestForm]:
@@ -58,6 +62,11 @@ class ServingSession(OutageSession, ClientsOnlySession):
         serving_boards = {name: list(form.boards) for name, form in self._forms.items() if form.boards}
         return {**super().initial_manifest(), "serving_boards": serving_boards}
 
+    def adopt_plan(self, plan: Plan) -> None:
+        super().adopt_plan(plan)
+        self.workload.plan = WorkloadPlan.from_json(plan.workload)
+        self.prepare_closing()
+
     # The clients.
 
     def create_workload(self) -> Workload:
@@ -67,13 +76,21 @@ class ServingSession(OutageSession, ClientsOnlySession):
         workload.restrict_to_boards([name for name in names if any(form.is_served_by(name) for form in forms.values())])
         writes = [name for name in forms if not workload.loop.operation_spec(name).is_read]
         changing_names = writes if self.testbed.under_test.state_signs else []
-        workload.own_connector = RequestChannel(self.testbed, forms, changing_names, self._find_first_number()).connect
+        channel = RequestChannel(self.testbed, forms, changing_names, self._find_first_number())
+        channel.on_send, workload.own_connector = self.on_request, channel.connect
         self._opening = OpeningRequests(
-            workload.loop, [] if self.rig.place.creates_boards else workload.final_read_keys()
+            workload.loop,
+            [] if self.rig.place.creates_boards else workload.final_read_keys(),
+            is_script_drawn=self.testbed.under_test.on_time,
         )
         if self.resumption is None:
             workload.prepare_load = self._opening.run
+            workload.sources.append(self._opening)
         return workload
+
+    @property
+    def is_opening_over(self) -> bool:
+        return self._opening.is_over
 
     def _find_first_number(self) -> int:
         """A board may remember the requests of an earlier run, or those before a break, and skip their repeats."""
@@ -91,6 +108,8 @@ class ServingSession(OutageSession, ClientsOnlySession):
 
     def create_injector(self, workload: Workload, start_ns: int) -> FaultInjector:
         record = self.record.append_fault
+        if self.testbed.under_test.on_time:
+            return self.create_timetable(workload, start_ns)
         if has_script(self.plan):
             return ServingScript(workload, self.testbed, self.plan, record, start_ns, self.coming_faults, self.first_s)
         return ServingInjector(self.testbed, self.coming_faults, record, start_ns)

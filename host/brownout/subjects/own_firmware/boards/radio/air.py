@@ -37,6 +37,7 @@ ISOLATING_ACTIONS = ("mute", "suspend", "forget")
 MAX_UNKNOWN_PEERS = 8
 CHANNEL_COUNT = 13
 VISITOR_NUMBER = 254  # the last part of the host's address on any network
+COPY_GAP_MS = 5  # after a packet, as when a radio has missed its acknowledgement
 
 
 class Antenna(Protocol):
@@ -388,6 +389,10 @@ class Air:
         verdict = self.rules.evaluate_message(source, target, b"", size, loop.time())
         if self._count_if_isolated(source, target) or (verdict is not None and verdict.drop):
             return False
+        if verdict is not None:
+            self.rules.keep_copies(verdict, arrive)
+            for late_ms in (*[COPY_GAP_MS] * verdict.copies, *verdict.late_copies_ms):
+                loop.call_later(verdict.delay_s + late_ms / 1000, arrive)
         if verdict is not None and verdict.delay_s:
             loop.call_later(verdict.delay_s, arrive)
         elif latency_s := self.draw_latency_s(source):  # only a rule lets packets overtake

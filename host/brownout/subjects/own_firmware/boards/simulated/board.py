@@ -10,6 +10,7 @@ All that a board does in a turn happens at the time at which the turn began. Mes
 
 Each switch between the two processes is dear, so the data of one socket comes with the turn. A message ends with how
 many of those bytes the board has read, and with whether it is deaf: it waits only for the time, so nothing wakes it.
+Then comes a FlashUse.
 The horizon is the time of the simulator's next event. A board that has nothing to tell sleeps up to it without asking.
 A horizon of SHOW_STACKS has it end its program, and write where that was.
 Besides the boot ROM's requests, a board writes `connect DESCRIPTOR PORT`, `send DESCRIPTOR HEX` and
@@ -27,13 +28,14 @@ from functools import partial
 from itertools import groupby
 from pathlib import Path
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from .....history.consoles.tracebacks import Inspection
 from .....labs.components.chip import RESTART_AFTER_S, ChipModel
 from .....labs.components.process import LabError, processor_time_s
 from ..program_board import PROGRAM_BOOT, ProgramBoard
 from ..radio.datagrams import DatagramSwitch
+from .actions import ActionKind, ActionListener, BoardAction, MessageReader, SocketKind
 from .compiled_rom import ROM_LINK
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
 from .interpreter import EndlessTurnError, InterpreterFiles, spawn_interpreter
@@ -46,6 +48,7 @@ LINE_US, BUFFERED_LINES = 1000, 2000  # a line of ten characters takes this long
 FOREVER_US = 1 << 60
 CONSOLE, RADIO_PORT = 0, 0
 NO_DESCRIPTOR = -1
+NVS_SETTING = '["nvs'  # how a request to keep a value of NVS begins
 MAX_AHEAD_BYTES = 4096  # the size of the board's buffer
 STEPPED_HEAP_BYTES = 28 * 1024  # what rom/stepped takes, so that a program finds as much free as on a virtual board
 
@@ -54,6 +57,14 @@ class ProgramStop(Enum):
     POWER_LOSS = auto()
     RESTART = auto()
     DEEP_SLEEP = auto()
+
+
+class FlashUse(NamedTuple):
+    """The flash operations of a turn, and how many bytes of its requests and its output came before the first."""
+
+    operation_count: int = 0
+    request_bytes: int = 0
+    output_bytes: int = 0
 
 
 @dataclass(frozen=True)
@@ -91,6 +102,9 @@ class SimulatedBoard(ProgramBoard):
         self._masks = 0, 0, 0  # as the board knows them
         self._ahead_descriptor = NO_DESCRIPTOR  # the socket whose data has come with this turn
         self._is_deaf = False
+        self._flash_use = FlashUse()
+        self.on_action: ActionListener | None = None  # set it before the boot
+        self._message_readers: dict[int, MessageReader] = {}  # by descriptor
         self._last_wifi_loss_ms = 0
         self._turn = 0  # grows with each turn and each stop, which voids the calls that were scheduled before
         self._busy_until_us: int | None = None  # set while it waits, and no change has woken it yet
@@ -285,13 +299,14 @@ class SimulatedBoard(ProgramBoard):
         files.answer(*times, *self._masks, self._last_wifi_loss_ms, self._ahead_descriptor, len(data), data=data)
 
     def _receive(self, files: InterpreterFiles) -> tuple[int, ...] | None:
-        """The board's next message, without the two numbers that end each. None if its process has ended."""
+        """The board's next message, without the numbers that end each. None if its process has ended."""
         assert self._process is not None
         if (message := files.receive(self._process.pid)) is None:
             return None
         taken_bytes, self._is_deaf = message[4], bool(message[5])
+        self._flash_use = FlashUse(*message[6:])
         if taken_bytes:
-            self._sockets[self._ahead_descriptor].read(READ, taken_bytes)
+            self._tell(ActionKind.READS, self._sockets[self._ahead_descriptor].read(READ, taken_bytes))
             self._masks = self._read_masks()
         return message[:4]
 
@@ -301,6 +316,7 @@ class SimulatedBoard(ProgramBoard):
                 kind, _turn_us, descriptor, size = message
                 socket = self._sockets[descriptor]
                 data = socket.read(kind, size) if socket.is_readable else b""
+                self._tell(ActionKind.READS, data)
                 files.answer(len(data), socket.is_readable, 0, 0, 0, 0, 0, 0, data=data)
                 self._masks = self._read_masks()
         except EndlessTurnError as error:
@@ -314,16 +330,16 @@ class SimulatedBoard(ProgramBoard):
             self._end_turn(files, message[0], *message[2:])
 
     def _end_turn(self, files: InterpreterFiles, kind: int, busy_until_us: int, until_us: int) -> None:
-        if output := files.take_contents(files.console_fd):
-            self.cable.carry(output)
-        requests = files.take_contents(files.requests_fd)
-        for line in self._join_requests(requests.splitlines()):
-            request, _, argument = line.decode(errors="replace").partition(" ")
-            if request == "overflows":
-                # The board's wait there begins at the end of this turn, which may have lasted some milliseconds.
-                self.overflow_ns = 1000 * (busy_until_us - ORIGIN_US)
-            else:
-                self._handle_rom_request(request, argument)
+        output, requests = files.take_contents(files.console_fd), files.take_contents(files.requests_fd)
+        if (flash := self._flash_use).operation_count:
+            # Whether a board stores something before or after it tells of it is the heart of many bugs.
+            request_bytes = requests.rfind(b"\n", 0, flash.request_bytes) + 1
+            output_bytes = output.rfind(b"\n", 0, flash.output_bytes) + 1
+            self._carry_out(output[:output_bytes], requests[:request_bytes], busy_until_us)
+            self._tell(ActionKind.WRITES_FLASH, count=flash.operation_count)
+            self._carry_out(output[output_bytes:], requests[request_bytes:], busy_until_us)
+        elif output or requests:
+            self._carry_out(output, requests, busy_until_us)
         if kind == WAIT:
             if held_until_us := self._pace_console(output):
                 busy_until_us, until_us = max(busy_until_us, held_until_us), max(until_us, held_until_us)
@@ -332,6 +348,21 @@ class SimulatedBoard(ProgramBoard):
                 self._engine.call_at(1000 * (until_us - ORIGIN_US), self._begin_turn, self._turn)
             if requests:
                 self._wake()
+
+    def _carry_out(self, output: bytes, requests: bytes, busy_until_us: int) -> None:
+        if output:
+            self.cable.carry(output)
+        for line in self._join_requests(requests.splitlines()):
+            request, _, argument = line.decode(errors="replace").partition(" ")
+            if request == "overflows":
+                # The board's wait there begins at the end of this turn, which may have lasted some milliseconds.
+                self.overflow_ns = 1000 * (busy_until_us - ORIGIN_US)
+            else:
+                self._handle_rom_request(request, argument)
+
+    def _tell(self, kind: ActionKind, data: bytes = b"", topic: bytes = b"", count: int = 0) -> None:
+        if self.on_action is not None:
+            self.on_action(BoardAction(self.name, kind, data, topic, count))
 
     def _join_requests(self, lines: list[bytes]) -> Iterator[bytes]:
         """Writes to a stream that follow each other leave as one packet, and reads in a row are told once."""
@@ -359,16 +390,25 @@ class SimulatedBoard(ProgramBoard):
     def _handle_rom_request(self, request: str, argument: str) -> None:
         number, _, rest = argument.partition(" ")
         if request == "send":
-            self._sockets[int(number)].write(bytes.fromhex(rest))
+            self._send(int(number), bytes.fromhex(rest))
         elif request == "connect":
             self._sockets[int(number)] = self._connect(int(rest))
+            socket_kinds = {RADIO_PORT: SocketKind.RADIO, self._settings["stream_port"]: SocketKind.PEER}
+            self._message_readers[int(number)] = MessageReader(socket_kinds.get(int(rest), SocketKind.BROKER))
         elif request == "close":
             if (socket := self._sockets.pop(int(number), None)) is not None:
                 socket.close()
                 readable, writable, failed = (mask & ~(1 << int(number)) for mask in self._masks)
                 self._masks = readable, writable, failed
         else:
+            if request == "keep" and argument.startswith(NVS_SETTING):
+                self._tell(ActionKind.WRITES_NVS, argument.encode())
             super()._handle_rom_request(request, argument)
+
+    def _send(self, descriptor: int, data: bytes) -> None:
+        for topic, payload in self._message_readers[descriptor].feed(data) if self.on_action else ():
+            self._tell(ActionKind.SENDS, payload, topic)
+        self._sockets[descriptor].write(data)
 
     def _connect(self, port: int) -> StreamSocket | DatagramSocket:
         if port == RADIO_PORT:

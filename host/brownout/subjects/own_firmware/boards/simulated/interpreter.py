@@ -17,7 +17,7 @@ from typing import Any
 
 from .....labs.components.process import process_state, processor_time_s, run_program, spawn
 
-MESSAGE, ANSWER = struct.Struct("6q"), struct.Struct("8q")
+MESSAGE, ANSWER = struct.Struct("9q"), struct.Struct("8q")
 LOOK_INTERVAL_MS = 500
 MAX_TURN_S = 3.0  # of processor time; a turn takes less than a millisecond, and a boot some tens
 MAX_BLOCKED_LOOKS = 4

@@ -1,0 +1,288 @@
+"""Shrinks a failing timetable of an application: a campaign with `on_time`, whose [chance] fixes its seed.
+
+One simulation tells whether a candidate fails, but it costs about a second. So each step tries few candidates, and the
+steps that save the most come first. A fault that was aimed at something that the boards did by themselves loses its
+aim if an earlier one goes. So the last faults are also moved to where the boards first do the same thing.
+
+Each candidate keeps the user's limits, and one request if it had any. So the mended program passes the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby
+from typing import NamedTuple
+
+from ...checkers import find_violated_check
+from ...config.campaign.file import Campaign, FaultSpec
+from ...config.campaign.planner import plan
+from ...config.campaign.shared_state import BoardInput
+from ...config.campaign.workload import PlannedOperation
+from ...config.rig.file import Rig
+from ...errors import RigError, UsageError
+from ...history.observation_log import LoggedValue
+from ...history.observation_reports import PLAIN_TEXT_KEY
+from ...history.types import History
+from ...labs.simulated.runs import Simulated, simulate
+from ...protocols.hooks import OBSERVED_EVENT
+from ...util.ddmin import minimal_failing_subset
+
+BOOT_EFFORT = 200  # a boot costs about as much as so many calls of the simulator
+MAX_EFFORT = 330_000  # about 50 seconds of a processor
+LAST_MARGIN_S = 0.25  # of a campaign, after its last step
+FIRST_STEP_S = 1.5  # no step is moved to before this time, at which boards may still be joining their network
+MAX_GAP_S = 2.5  # an idle time that is longer is tried with this length
+SHORT_FAULT_S = 0.3
+MAX_MOVED_FAULTS = 3
+MAX_CUE_AGE_S = 1.0  # a fault that begins later after a change was not aimed at it
+
+Step = FaultSpec | PlannedOperation | BoardInput
+
+
+class Change(NamedTuple):
+    """Of one observed value. at_s: on the campaign's clock. what: its name, and whether it is true now."""
+
+    at_s: float
+    board: str
+    what: tuple[str, bool]
+
+
+def measure_effort(simulated: Simulated) -> int:
+    """What a run has cost, in calls of the simulator."""
+    return simulated.calls + BOOT_EFFORT * sum(event.kind == "boot" for event in simulated.history.events)
+
+
+def shrink_timetable(
+    campaign: Campaign,
+    rig: Rig,
+    check: str,
+    *,
+    max_effort: int = MAX_EFFORT,
+    should_stop: Callable[[], bool] = lambda: False,
+    on_try: Callable[[], None] = lambda: None,
+    on_smaller: Callable[[Campaign], None] = lambda _campaign: None,
+) -> Campaign:
+    """Returns the campaign itself if it does not violate the check."""
+    shrinker = TimetableShrinker(campaign, rig, check, on_try, on_smaller)
+    shrinker.should_stop = lambda: shrinker.effort >= max_effort or should_stop()
+    shrinker.run()
+    return shrinker.campaign
+
+
+class TimetableShrinker:
+    def __init__(
+        self,
+        campaign: Campaign,
+        rig: Rig,
+        check: str,
+        on_try: Callable[[], None],
+        on_smaller: Callable[[Campaign], None],
+    ) -> None:
+        self.campaign = campaign
+        self.effort = 0
+        self.should_stop: Callable[[], bool] = lambda: False
+        self._rig, self._check, self._on_try, self._on_smaller = rig, check, on_try, on_smaller
+        self._passing: set[str] = set()  # the candidates that have been tried in vain
+        self._history: History | None = None  # of the run of `campaign`
+        self._violation_s: float | None = None
+
+    def run(self) -> None:
+        if not self._try(self.campaign):
+            return
+        self._drop_steps_after_violation()
+        self._drop_first_steps()
+        self._remove_steps(FaultSpec)
+        self._move_last_faults()
+        self._drop_steps_after_violation()
+        self._remove_steps(PlannedOperation, BoardInput)
+        self._remove_repeats()
+        self._remove_steps(FaultSpec)
+        self._close_gaps()
+        self._simplify_faults()
+        self._remove_steps(PlannedOperation, BoardInput)
+
+    # Tries.
+
+    def _simulate(self, campaign: Campaign) -> Simulated | None:
+        self._on_try()
+        try:
+            simulated = simulate(plan(campaign, self._rig, 1), self._rig, traced=False, checked=False)
+        except (RigError, UsageError):
+            return None
+        self.effort += measure_effort(simulated)
+        return simulated
+
+    def _try(self, candidate: Campaign) -> bool:
+        """Takes the candidate if it fails."""
+        lacks_requests = bool(self.campaign.workload.operations) and not candidate.workload.operations
+        if lacks_requests or repr(candidate) in self._passing or self.should_stop():
+            return False
+        if candidate == self.campaign and self._history is not None:
+            return True
+        simulated = self._simulate(candidate)
+        if simulated is None or (check := find_violated_check(simulated.history, self._check)) is None:
+            self._passing.add(repr(candidate))
+            return False
+        self.campaign, self._history = candidate, simulated.history
+        at_s = check.first.get("at_s") if check.first else None
+        self._violation_s = None if at_s is None else at_s - simulated.history.manifest["began_ns"] / 1e9
+        self._on_smaller(candidate)
+        return True
+
+    def _try_steps(self, steps: Sequence[Step]) -> bool:
+        return self._try(_with_steps(self.campaign, steps))
+
+    # Fewer steps.
+
+    def _drop_steps_after_violation(self) -> None:
+        """What comes before an end is the same run. A finding of the last state has no such end, so it tries some."""
+        if (violation_s := self._violation_s) is not None:
+            self._try_steps([step for step in _list_steps(self.campaign) if _time_s(step) <= violation_s])
+        starts_s = sorted({fault.at_s for fault in self.campaign.faults})
+        low, high = 1, len(starts_s)
+        while low < high and len(starts_s) > MAX_MOVED_FAULTS:
+            middle = (low + high) // 2
+            if self._try_steps([step for step in _list_steps(self.campaign) if _time_s(step) < starts_s[middle]]):
+                high = middle
+            else:
+                low = middle + 1
+
+    def _drop_first_steps(self) -> None:
+        """Most bugs need only the last round. It moves to the front, which makes all later tries cheap."""
+        steps, starts_s = _list_steps(self.campaign), [fault.at_s for fault in self.campaign.faults]
+        for kept_count in (1, 2, 3, 5):
+            if kept_count >= len(starts_s):
+                return
+            # The requests since the fault before them have set the scene.
+            earlier_s = starts_s[-kept_count - 1]
+            kept = [step for step in steps if _time_s(step) >= starts_s[-kept_count] or _is_request(step, earlier_s)]
+            saved_s = max(0.0, min(map(_time_s, kept)) - FIRST_STEP_S)
+            if self._try_steps([_move(step, -saved_s) for step in kept]):
+                return
+
+    def _remove_steps(self, *kinds: type) -> None:
+        steps = _list_steps(self.campaign)
+        others = [step for step in steps if not isinstance(step, kinds)]
+        removable = [step for step in steps if isinstance(step, kinds)]
+        if removable and not self._try_steps(others):
+            minimal_failing_subset(removable, lambda subset: self._try_steps([*others, *subset]), self.should_stop)
+
+    def _remove_repeats(self) -> None:
+        for index, operation in enumerate(self.campaign.workload.operations):
+            if operation.again:
+                operations = list(self.campaign.workload.operations)
+                operations[index] = replace(operation, again={})
+                self._try(self.campaign.doing(operations))
+
+    def _move_last_faults(self) -> None:
+        """Aims the last few faults at the first change like theirs in a run without any, on whichever board."""
+        if len(self.campaign.faults) < 2 or self._history is None or self.should_stop():
+            return
+        steps, faults, changes = _list_steps(self.campaign), self.campaign.faults, _list_changes(self._history)
+        calm_steps = [step for step in steps if not isinstance(step, FaultSpec)]
+        calm = changes and self._simulate(replace(_with_steps(self.campaign, calm_steps), duration_s=faults[-1].at_s))
+        for first in reversed(faults[1:][-MAX_MOVED_FAULTS:]) if calm else ():
+            cues = [change for change in changes if 0 <= first.at_s - change.at_s < MAX_CUE_AGE_S]
+            later_steps = [step for step in steps if _time_s(step) >= first.at_s]
+            for cue, place in _iter_same_changes(cues, _list_changes(calm.history) if calm else ()):
+                names = {cue.board: place.board, place.board: cue.board}
+                moved = [_rename(_move(step, place.at_s - cue.at_s), names) for step in later_steps]
+                if self._try_steps([*(step for step in calm_steps if _time_s(step) < place.at_s), *moved]):
+                    return
+
+    # Simpler steps.
+
+    def _close_gaps(self) -> None:
+        steps, saved_s, busy_until_s = [], 0.0, 0.0
+        for step in sorted(_list_steps(self.campaign), key=_time_s):
+            saved_s += max(0.0, _time_s(step) - busy_until_s - MAX_GAP_S)
+            busy_until_s = max(busy_until_s, step.end_s if isinstance(step, FaultSpec) else _time_s(step))
+            steps.append(_move(step, -saved_s))
+        self._try_steps(steps)
+
+    def _simplify_faults(self) -> None:
+        for index in range(len(self.campaign.faults)):
+            for simplify in (_iter_fewer_boards, _iter_shorter):
+                faults = self.campaign.faults
+                others = [step for step in _list_steps(self.campaign) if step is not faults[index]]
+                any(self._try_steps([*others, simpler]) for simpler in simplify(faults[index]))
+
+
+def _time_s(step: Step) -> float:
+    return step.at_s or 0.0
+
+
+def _is_request(step: Step, after_s: float) -> bool:
+    return not isinstance(step, FaultSpec) and _time_s(step) > after_s
+
+
+def _list_steps(campaign: Campaign) -> list[Step]:
+    """An input that repeats, or a level that stays, belongs to the surroundings and is no step."""
+    assert campaign.under_test is not None
+    inputs = (entry for entry in campaign.under_test.inputs if not entry.is_lasting)
+    return [*campaign.faults, *campaign.workload.operations, *inputs]
+
+
+def _with_steps(campaign: Campaign, steps: Sequence[Step]) -> Campaign:
+    """It ends with its last step, unless inputs that repeat may need its time."""
+    under_test, ordered = campaign.under_test, sorted(steps, key=_time_s)
+    assert under_test is not None
+    faults = tuple(step for step in ordered if isinstance(step, FaultSpec))
+    operations = [step for step in ordered if isinstance(step, PlannedOperation)]
+    lasting = [entry for entry in under_test.inputs if entry.is_lasting]
+    inputs = (*lasting, *(step for step in ordered if isinstance(step, BoardInput)))
+
+    idle_s = campaign.duration_s - _find_end_s(_list_steps(campaign)) if lasting else LAST_MARGIN_S
+    duration_s = round(max([_find_end_s(ordered) + idle_s, *map(_time_s, lasting), LAST_MARGIN_S]), 3)
+    under_test = replace(under_test, inputs=inputs)
+    return replace(campaign.doing(operations), faults=faults, under_test=under_test, duration_s=duration_s)
+
+
+def _find_end_s(steps: Sequence[Step]) -> float:
+    ends_s = [step.needed_duration_s for step in steps if isinstance(step, FaultSpec)]
+    ends_s += [one.at_s + max(one.again.values(), default=0) for one in steps if isinstance(one, PlannedOperation)]
+    return max([*ends_s, *map(_time_s, steps)], default=0.0)
+
+
+def _move(step: Step, later_s: float) -> Step:
+    return replace(step, at_s=round(_time_s(step) + later_s, 3))
+
+
+def _rename(step: Step, names: dict[str, str]) -> Step:
+    def rename(boards: Sequence[str]) -> tuple[str, ...]:
+        return tuple(sorted(names.get(board, board) for board in boards))
+
+    if isinstance(step, FaultSpec):
+        return step.restrict_to_boards(rename) or step
+    return step if isinstance(step, BoardInput) else replace(step, boards=rename(step.boards), again={})
+
+
+def _list_changes(history: History) -> list[Change]:
+    changes, began_ns = [], history.manifest["began_ns"]
+    events = sorted((event for event in history.events if event.kind == OBSERVED_EVENT), key=lambda one: one.board)
+    for board, own_events in groupby(events, key=lambda event: event.board):
+        old: dict[str, object] = {}
+        for event in own_events:
+            new, at_s = LoggedValue(event.fields[PLAIN_TEXT_KEY]).value, (event.received_ns - began_ns) / 1e9
+            names = [name for name in old if new.get(name) != old[name]]
+            changes += [Change(at_s, board, (name, bool(new.get(name)))) for name in names]
+            old = new
+    return sorted(changes)
+
+
+def _iter_same_changes(cues: Sequence[Change], changes: Sequence[Change]) -> Iterator[tuple[Change, Change]]:
+    """For each of the last two cues, the first two changes that are like it."""
+    for cue in reversed(cues[-2:]):
+        places = [change for change in changes if change.what == cue.what and change.at_s > 0]
+        yield from ((cue, place) for place in places[:2])
+
+
+def _iter_fewer_boards(fault: FaultSpec) -> Iterator[FaultSpec]:
+    if fault.kind in ("cut", "blackout") and isinstance(fault.select, tuple) and len(fault.select) > 1:
+        yield from (replace(fault, kind="cut", select=(board,), parameters={}) for board in fault.select[:3])
+
+
+def _iter_shorter(fault: FaultSpec) -> Iterator[FaultSpec]:
+    if fault.for_s > MAX_GAP_S and fault.kind in ("cut", "split", "one_way"):
+        yield replace(fault, for_s=SHORT_FAULT_S)
