@@ -81,6 +81,7 @@ class ShrunkSteps(FurtherShrunkSteps):
 
 class FurtherCauses(TypedDict, total=False):
     shrunk: ShrunkSteps  # with it, the lists and values of Causes are empty
+    actions: list[ToldStep]  # in place of `shrunk`: what an application's boards did in the run itself
     is_cut_short: bool  # shrinking has used up its work
     last_changes: list[dict[str, Any]]  # without `shrunk`: what the failing boards last reported, as evidence
     is_traced: bool  # False if all comes from the observations that boards have reported, which show only restarts

@@ -17,9 +17,9 @@ from ..contracts import Progress
 from ..protocols.user_code import discard_prints
 from .adversary.applications.attack import ApplicationAttack
 from .quick.search import Counterexample
-from .seed_runs import THEME_PERIOD, simulate_seed
+from .seed_runs import VARIATION_PERIOD, simulate_seed
 from .short_search import TASK, SearchOutcome
-from .shrink.timetable_shrinker import measure_effort, shrink_timetable
+from .shrink.timetable_shrinker import TimetableShrinker, measure_effort
 
 EFFORT = 80_000  # about twelve seconds of a processor
 SHRINKING_EFFORT = 50_000  # `brownout shrink` goes on from there
@@ -29,7 +29,7 @@ def search_application(campaign: Campaign, rig: Rig, progress: Progress) -> Sear
     """rig: a simulated one."""
     campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={})
     outcome = SearchOutcome(campaign.boards)
-    seeds = (seed for seed in itertools.count(1) if seed % THEME_PERIOD)
+    seeds = (seed for seed in itertools.count(1) if seed % VARIATION_PERIOD)
     try:
         with discard_prints():
             while outcome.step_count < EFFORT and outcome.counterexample is None:
@@ -51,5 +51,6 @@ def _attack(campaign: Campaign, rig: Rig, seed: int, outcome: SearchOutcome) -> 
         return
     first = min((check for check in simulated.checks if check["verdict"] == "invalid"), key=rank_violation)
     record = replace(drawn.campaign, chance={"seed": seed})
-    smaller = shrink_timetable(record, rig, first["name"], max_effort=SHRINKING_EFFORT)
-    outcome.counterexample, outcome.seed = Counterexample(smaller), seed
+    shrinker = TimetableShrinker(record, rig, first["name"], SHRINKING_EFFORT)
+    shrinker.run()
+    outcome.counterexample, outcome.seed = Counterexample(shrinker.campaign), seed

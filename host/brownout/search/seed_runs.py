@@ -35,6 +35,7 @@ from .themes import ADVERSARY_THEME, choose_theme
 
 UNREPEATED = "repetition"  # in place of a check's name, for a violation that its record did not repeat
 THEME_PERIOD = 5  # with a user's code, one seed in so many has a theme in place of the adversary
+VARIATION_PERIOD = 10  # the same for an application and its own outages, whose runs are several times as long
 DrawnRun = Attack | ApplicationAttack | SwarmRun
 
 
@@ -46,7 +47,7 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> DrawnRun:
     campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={}, steps=())
     load_code_of(campaign)
     if campaign.under_test is not None:
-        turn, remainder = divmod(seed, THEME_PERIOD) if can_attack_application(campaign, rig) else (seed, 0)
+        turn, remainder = divmod(seed, VARIATION_PERIOD) if can_attack_application(campaign, rig) else (seed, 0)
         if remainder:
             return ApplicationAttack(campaign, rig, seed)
         boards = [board.name for board in choose_boards(rig, campaign.name, campaign.voters, 0, 0)]

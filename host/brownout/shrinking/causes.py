@@ -50,6 +50,8 @@ def find_causes(
     """
     first = find_first_check(verdict)
     is_short = rig.rung == "sim" and 0 < _estimate_calls(plan, manifest) <= MAX_RECORDED_CALLS
+    if first is not None and plan.under_test is not None:
+        return _find_actions(plan, rig, first)
     has_hang = any(crash.get("is_hang") for crash in manifest.get("crashes", ()))
     if first is None or has_hang or "storm" in manifest or not (can_follow_steps(plan) and (is_short or plan.steps)):
         return None
@@ -71,6 +73,21 @@ def find_causes(
     causes["faults"] = found.get("enough", [])
     causes["is_traced"] = "shrunk" in found or "enough" in found
     causes.update(found)
+    return causes
+
+
+def _find_actions(plan: Plan, rig: Rig, check: Mapping[str, Any]) -> Causes | None:
+    from .application_story import can_tell_actions, tell_actions
+
+    if not can_tell_actions(plan, rig, check):
+        return None
+    causes = _make_empty_causes(check)
+    times_s = [entry.get(key) or 0 for entry in check["first"].get("proof", ()) for key in TIME_KEYS]
+    try:
+        with discard_prints():
+            causes["actions"] = tell_actions(plan, rig, max([causes["at_s"], *times_s]))
+    except (RigError, UsageError):
+        return None
     return causes
 
 

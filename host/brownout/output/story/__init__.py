@@ -14,7 +14,7 @@ from typing import Any
 
 from ...checkers.analysis.run.first_violation import rank_violation
 from ...history import stored_sentences
-from ...history.causes import Causes, ShrunkSteps
+from ...history.causes import Causes, ShrunkSteps, ToldStep
 from ...history.documents import read_manifest, read_plan, read_verdict
 from ...history.evidence_types import OFFENCE_KEY, EvidenceType, evidence_type
 from ...history.finding_kinds import FindingKind, Remedy
@@ -26,7 +26,7 @@ from .causes import add_path, build_last_changes, describe_enough_faults, read_c
 from .clock import RunClock
 from .faults import FaultSpan, find_fault_before, list_cited_spans, list_fault_spans
 from .field_log import FieldLog
-from .shrunk import RunFinding, build_shrunk_steps
+from .shrunk import RunFinding, build_shrunk_steps, build_told_step
 from .steps import Role, Step, build_fault_steps, build_step, describe_limit, order_steps
 from .words import ShortNames
 
@@ -41,6 +41,7 @@ KIND_TITLES = {
 # If the time limit of one of these checks runs out, the boards still differ.
 COMPARING_CHECKS = ("agreement", "digests", "final_values", "gossip")
 OWN_STEPS_HEADING = "the campaign's steps, as simulated boards take them"
+ACTIONS_HEADING = "what the boards did, without routine messages"
 MAX_SMALL_CAMPAIGN_FAULTS = 8  # so many fit one screen
 MAX_REPORTED_RESTARTS = 3  # of those that changed an observed value, in a run without a trace
 MAX_CITED_FAULTS = 2  # besides the one before the violation
@@ -156,6 +157,8 @@ def tell_story(verdict: VerdictDocument, history: History, folder: Path | None =
         causes = causes if "shrunk" in causes or "is_traced" in causes else None  # earlier releases kept nothing else
     if causes is not None and "shrunk" in causes:
         story = _tell_shrunk_steps(story, history, causes["shrunk"])
+    elif causes is not None and "actions" in causes:
+        story = _tell_actions(story, history, causes["actions"])
     else:
         story = _add_faults(story, history, causes)
         if causes is not None:
@@ -237,6 +240,21 @@ def _tell_shrunk_steps(story: Story, history: History, shrunk: ShrunkSteps) -> S
     finding = RunFinding(story.sentence, story.board, story.at_s, story.clock)
     steps = build_shrunk_steps(shrunk, finding, history.board_names(), FieldLog(history).cite_origin)
     return replace(story, steps=steps, is_shrunk=True, heading=heading, run_offence=offence)
+
+
+def _tell_actions(story: Story, history: History, actions: Sequence[ToldStep]) -> Story:
+    """What an application's boards did in the run itself, with the faults in between."""
+    steps = [build_told_step(action, 1, lambda _origin: "") for action in actions]
+    until_s = max([story.at_s or 0.0, *(step.last_s for step in steps)])
+    for span in list_fault_spans(history):
+        if span.from_s <= until_s and not span.takes_power:
+            start, *end = build_fault_steps(span, until_s)
+            delay_ms = history.planned_faults().get(span.id, {}).get("parameters", {}).get("ms")
+            steps += [replace(start, text=f"{start.text}, by {delay_ms:g} ms") if delay_ms else start, *end]
+    boards, sentence = tuple(filter(None, [story.board])), story.sentence.removeprefix(f"{story.board} ")
+    offence = Step(Role.EVENT, until_s, boards, sentence, "breaks the rule", is_offence=True)
+    steps = [*sorted(steps, key=lambda step: step.first_s), offence]
+    return replace(story, steps=steps, is_shrunk=True, heading=ACTIONS_HEADING, when="")
 
 
 def _relate_to_needed_fault(story: Story, history: History, shrunk: ShrunkSteps) -> Story:

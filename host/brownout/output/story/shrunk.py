@@ -45,7 +45,7 @@ def build_shrunk_steps(
 
 def _list_steps(shrunk: ShrunkSteps, board_names: Mapping[int, str], cite: Callable[[Origin], str]) -> list[Step]:
     told = shrunk["steps"]
-    steps = [_build_told_step(step, len(told) - index, cite) for index, step in enumerate(told)]
+    steps = [build_told_step(step, len(told) - index, cite) for index, step in enumerate(told)]
     if not told:
         text = "the boards have started, and no message has arrived"
         steps.append(Step(Role.EVENT, shrunk["ended_s"], (), text, "no message arrives"))
@@ -54,7 +54,7 @@ def _list_steps(shrunk: ShrunkSteps, board_names: Mapping[int, str], cite: Calla
     ended_s = max([shrunk["ended_s"], *(step.last_s for step in steps)]) + AFTER_S
     steps.append(Step(Role.EVENT, ended_s, (), shrunk["ending"], "the boards run freely"))
     proof = [replace(build_step(entry, board_names), distance=1) for entry in shrunk["proof"]]
-    later = [_build_told_step(step, 1, cite) for step in shrunk.get("later_steps", ())]
+    later = [build_told_step(step, 1, cite) for step in shrunk.get("later_steps", ())]
     later = [replace(step, at_s=max(step.first_s, ended_s + AFTER_S)) for step in later]
     return steps + sorted([*later, *proof], key=lambda step: round(step.last_s, 3))
 
@@ -84,7 +84,7 @@ def _restate_sentence(shrunk: ShrunkSteps, finding: RunFinding) -> str:
     return finding.clock.restate_moments(sentence, finding.at_s - shrunk["found_s"])
 
 
-def _build_told_step(told: ToldStep, distance: int, cite: Callable[[Origin], str]) -> Step:
+def build_told_step(told: ToldStep, distance: int, cite: Callable[[Origin], str]) -> Step:
     cause = CauseStep(
         board=next(iter(told["boards"]), ""),
         at_s=told["at_s"],

@@ -53,6 +53,7 @@ from .reproduce.own_firmware import aim_outages_at_rig
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
+from .timetable_shrinker import iter_timetables, shrink_with_oracle
 from .windows import Window, cut_window, iter_beginnings, iter_windows
 
 WINDOW_SEARCH_S = 500.0  # of simulated time for each variant of a window; it decides how many seeds are tried
@@ -490,6 +491,9 @@ def _shrink_outages(
     """Shrinks a run of a user's own firmware, whose tries are dear. Returns the campaign with which that began."""
     campaign = make_planned_campaign(run, run_plan)
     progress("reproducing the violation", campaign_size(campaign))
+    for timetable in iter_timetables(run, run_plan):
+        if shrink_with_oracle(timetable, oracle, progress):
+            return timetable
     all_seeds, oracle.seeds = oracle.seeds, oracle.seeds[:OUTAGE_SEED_COUNT]
     if not oracle.fails_at_all(campaign, OUTAGE_SEED_COUNT):
         raise (_time_limit_error if oracle.is_out_of_time else _not_reproduced_error)(oracle, run_plan)

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from ...checkers import find_violated_check
 from ...config.campaign.file import Campaign, FaultSpec
-from ...config.campaign.planner import plan
+from ...config.campaign.planner import Plan, plan
 from ...config.campaign.shared_state import BoardInput
 from ...config.campaign.workload import PlannedOperation
 from ...config.rig.file import Rig
@@ -26,10 +26,15 @@ from ...history.observation_reports import PLAIN_TEXT_KEY
 from ...history.types import History
 from ...labs.simulated.runs import Simulated, simulate
 from ...protocols.hooks import OBSERVED_EVENT
+from ...shrinking.explicit import FailedRun, make_explicit_campaign, make_planned_campaign
 from ...util.ddmin import minimal_failing_subset
+from ..adversary.applications.attack import make_timetable
+from .failure_oracle import FailureOracle
+from .shrinker import campaign_size
 
 BOOT_EFFORT = 200  # a boot costs about as much as so many calls of the simulator
-MAX_EFFORT = 330_000  # about 50 seconds of a processor
+MAX_EFFORT = 200_000  # about 40 seconds of a processor
+RESTATING_TRIES = 3
 LAST_MARGIN_S = 0.25  # of a campaign, after its last step
 FIRST_STEP_S = 1.5  # no step is moved to before this time, at which boards may still be joining their network
 MAX_GAP_S = 2.5  # an idle time that is longer is tried with this length
@@ -53,43 +58,49 @@ def measure_effort(simulated: Simulated) -> int:
     return simulated.calls + BOOT_EFFORT * sum(event.kind == "boot" for event in simulated.history.events)
 
 
-def shrink_timetable(
-    campaign: Campaign,
-    rig: Rig,
-    check: str,
-    *,
-    max_effort: int = MAX_EFFORT,
-    should_stop: Callable[[], bool] = lambda: False,
-    on_try: Callable[[], None] = lambda: None,
-    on_smaller: Callable[[Campaign], None] = lambda _campaign: None,
-) -> Campaign:
-    """Returns the campaign itself if it does not violate the check."""
-    shrinker = TimetableShrinker(campaign, rig, check, on_try, on_smaller)
-    shrinker.should_stop = lambda: shrinker.effort >= max_effort or should_stop()
-    shrinker.run()
-    return shrinker.campaign
+def iter_timetables(run: FailedRun, run_plan: Plan) -> Iterator[Campaign]:
+    """The run of an application as a timetable. Unless it was one, that is another run, which may need another seed."""
+    assert run_plan.under_test is not None
+    if run_plan.under_test.on_time:
+        yield replace(make_planned_campaign(run, run_plan), chance={"seed": run_plan.seed})
+    elif run_plan.under_test.is_application and run_plan.rung == "sim":
+        listed = make_explicit_campaign(run, run_plan)
+        timetable = make_timetable(listed).doing(listed.workload.operations)
+        yield from (replace(timetable, chance={"seed": run_plan.seed + more}) for more in range(RESTATING_TRIES))
+
+
+def shrink_with_oracle(
+    campaign: Campaign, oracle: FailureOracle, progress: Callable[[str, dict[str, int]], None]
+) -> bool:
+    """Leaves the result in `oracle.smallest`. False if the campaign does not violate the check."""
+
+    def on_smaller(smaller: Campaign) -> None:
+        oracle.record_smallest(smaller)
+        progress("fewer steps", campaign_size(smaller))
+
+    shrinker = TimetableShrinker(campaign, oracle.rig, oracle.check, MAX_EFFORT)
+    shrinker.on_try, shrinker.on_smaller = oracle.count_simulation, on_smaller
+    shrinker.is_out_of_time = lambda: oracle.is_out_of_time
+    return shrinker.run()
 
 
 class TimetableShrinker:
-    def __init__(
-        self,
-        campaign: Campaign,
-        rig: Rig,
-        check: str,
-        on_try: Callable[[], None],
-        on_smaller: Callable[[Campaign], None],
-    ) -> None:
+    """`campaign` is the smallest so far."""
+
+    def __init__(self, campaign: Campaign, rig: Rig, check: str, max_effort: int) -> None:
         self.campaign = campaign
-        self.effort = 0
-        self.should_stop: Callable[[], bool] = lambda: False
-        self._rig, self._check, self._on_try, self._on_smaller = rig, check, on_try, on_smaller
+        self.on_try: Callable[[], None] = lambda: None
+        self.on_smaller: Callable[[Campaign], None] = lambda _campaign: None
+        self.is_out_of_time: Callable[[], bool] = lambda: False
+        self._rig, self._check, self._effort_left = rig, check, max_effort
         self._passing: set[str] = set()  # the candidates that have been tried in vain
         self._history: History | None = None  # of the run of `campaign`
         self._violation_s: float | None = None
 
-    def run(self) -> None:
+    def run(self) -> bool:
+        """False if the campaign does not violate the check."""
         if not self._try(self.campaign):
-            return
+            return False
         self._drop_steps_after_violation()
         self._drop_first_steps()
         self._remove_steps(FaultSpec)
@@ -101,16 +112,20 @@ class TimetableShrinker:
         self._close_gaps()
         self._simplify_faults()
         self._remove_steps(PlannedOperation, BoardInput)
+        return True
 
     # Tries.
 
+    def should_stop(self) -> bool:
+        return self._effort_left <= 0 or self.is_out_of_time()
+
     def _simulate(self, campaign: Campaign) -> Simulated | None:
-        self._on_try()
+        self.on_try()
         try:
             simulated = simulate(plan(campaign, self._rig, 1), self._rig, traced=False, checked=False)
         except (RigError, UsageError):
             return None
-        self.effort += measure_effort(simulated)
+        self._effort_left -= measure_effort(simulated)
         return simulated
 
     def _try(self, candidate: Campaign) -> bool:
@@ -127,7 +142,7 @@ class TimetableShrinker:
         self.campaign, self._history = candidate, simulated.history
         at_s = check.first.get("at_s") if check.first else None
         self._violation_s = None if at_s is None else at_s - simulated.history.manifest["began_ns"] / 1e9
-        self._on_smaller(candidate)
+        self.on_smaller(candidate)
         return True
 
     def _try_steps(self, steps: Sequence[Step]) -> bool:

@@ -11,6 +11,9 @@ Each folder of bundled/published_bugs has a sound protocol, written as a user wo
 
 Those of bundled/ordinary_bugs have mistakes without a source, and the campaign of `brownout new protocol`. A language
 model wrote them without sight of the search. Their check is check_NAME.py, if they need one.
+
+Those of bundled/application_bugs were written in the same way, but are MicroPython applications. Each has its program
+in a subfolder, and its mistakes are in main.py.
 """
 
 from __future__ import annotations
@@ -43,6 +46,10 @@ def list_ordinary_bugs() -> list[PublishedBug]:
     return _list_bugs("ordinary_bugs")
 
 
+def list_application_bugs() -> list[PublishedBug]:
+    return _list_bugs("application_bugs")
+
+
 def _list_bugs(collection: str) -> list[PublishedBug]:
     return [
         PublishedBug(protocol, folder=folder, **row)
@@ -53,13 +60,14 @@ def _list_bugs(collection: str) -> list[PublishedBug]:
 
 def write_protocol(bug: PublishedBug, folder: Path, *, is_planted: bool = True, has_invariants: bool = True) -> None:
     """Writes the bug's protocol, or else its sound twin, into a folder, with its check, campaign and proof."""
-    files = [*bug.folder.glob("*.py"), bug.folder / CAMPAIGN_FILE]
-    texts = {file.name: file.read_text(encoding="utf-8") for file in files}
+    files = [*bug.folder.rglob("*.py"), bug.folder / CAMPAIGN_FILE]
+    texts = {file.relative_to(bug.folder).as_posix(): file.read_text(encoding="utf-8") for file in files}
     texts[PROOF_FILE] = (bug.folder / "proofs" / f"{bug.name}.toml").read_text(encoding="utf-8")
     if is_planted:
-        texts[f"{bug.protocol}.py"] = apply_text_replacements(texts[f"{bug.protocol}.py"], bug.change)
+        source_name = next((name for name in texts if name.endswith("/main.py")), f"{bug.protocol}.py")
+        texts[source_name] = apply_text_replacements(texts[source_name], bug.change)
     if (invariants := texts.pop("invariants.py", None)) and has_invariants:
         texts["check.py"] += f"\n\n{invariants}"
-    folder.mkdir(parents=True, exist_ok=True)
     for name, text in texts.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_text(text, encoding="utf-8")

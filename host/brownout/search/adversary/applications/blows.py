@@ -35,7 +35,7 @@ WEIGHT_BY_KIND = {
     BlowKind.RESTART: 4.0,
     BlowKind.CUT_IN_SAVE: 3.0,
     BlowKind.PARTITION: 4.0,
-    BlowKind.LATE_MESSAGES: 0.7,
+    BlowKind.LATE_MESSAGES: 1.8,
     BlowKind.DOUBLED_MESSAGES: 0.7,
     BlowKind.OWN_OUTAGE: 0.7,
 }
@@ -50,7 +50,11 @@ ONE_WAY_SHARE = 0.25  # of the partitions
 # The ranges of a fault's length. A brief one ends before any timeout, and a long one is as long as the campaign's.
 BRIEF_MS, MEDIUM_MS, LONG_FACTORS, MAX_LONG_MS = (100, 500), (500, 2500), (0.6, 1.5), 20_000
 LENGTH_WEIGHTS = (4.0, 3.0, 3.0)
-DELAY_MS = (50, 1500)
+# Of the partitions: they end shortly before the board that acted leaves its state, so that others hear of that.
+UNTIL_CHANGE_SHARE, BEFORE_CHANGE_MS = 0.4, (30, 500)
+DELAY_MS = (150, 2500)
+DELAY_WEIGHTS = (3.0, 1.5, 0.0, 0.0, 3.0)  # of its victims, as for a restart
+GROUP_CUT_SHARE = 0.35  # of the cuts in a save: all boards but one get it, since any other copy would mend the damage
 AFTER_SAVE_SHARE, BEFORE_SAVE_SHARE = 0.25, 0.15  # of the cuts in a save; the others come anywhere inside it
 BOOT_SAVE_SHARE = 0.25  # of the brief restarts of a board that saves at its boot: that save is cut too
 AIMED_KINDS = (*POWER_CUT_FAULTS, "cut_mid_write", "split", "one_way")
@@ -127,9 +131,11 @@ class Blows:
         self._moves.add_fault(with_times(fault, from_ms, from_ms + for_ms))
         return Blow(kind, boards, from_ms + for_ms)
 
+    def _draw_long_ms(self) -> int:
+        return min(MAX_LONG_MS, round(self._long_ms * self._random.uniform(*LONG_FACTORS)))
+
     def _draw_length_ms(self) -> int:
-        long_ms = min(MAX_LONG_MS, round(self._long_ms * self._random.uniform(*LONG_FACTORS)))
-        lengths_ms = draw_between(BRIEF_MS, self._random), draw_between(MEDIUM_MS, self._random), long_ms
+        lengths_ms = draw_between(BRIEF_MS, self._random), draw_between(MEDIUM_MS, self._random), self._draw_long_ms()
         return self._random.choices(lengths_ms, self._length_weights)[0]
 
     def _draw_victims(self, actor: str, weights: Sequence[float]) -> tuple[str, ...]:
@@ -154,23 +160,26 @@ class Blows:
         lengths = self._watch.boot_save_lengths.get(victims[0])
         can_cut = "cut_mid_write" in self._allowed_kinds and for_ms <= BRIEF_MS[1]
         if lengths and can_cut and self._random.random() < BOOT_SAVE_SHARE:
-            self._arm_cut(victims[0], lengths)  # It strikes once the board has power again.
+            self._arm_cut(victims[:1], lengths)  # It strikes once the board has power again.
         return blow
 
     def _cut_in_save(self, actor: str) -> Blow:
         random, lengths_by_board = self._random, self._watch.save_lengths
         board = actor if actor in lengths_by_board else random.choice(sorted(lengths_by_board))
-        return self._arm_cut(board, lengths_by_board[board])
+        others = tuple(name for name in sorted(lengths_by_board) if name != board)
+        victims = others if len(others) > 1 and random.random() < GROUP_CUT_SHARE else (board,)
+        return self._arm_cut(victims, lengths_by_board[victims[0]])
 
-    def _arm_cut(self, board: str, save_lengths: Sequence[int]) -> Blow:
+    def _arm_cut(self, boards: tuple[str, ...], save_lengths: Sequence[int]) -> Blow:
         random = self._random
         operation_count = random.choice(save_lengths)
         after_save = {"operation": operation_count, "byte": BLOCK_BYTES}  # it is stored, but nobody has been told
         before_save = {"operation": 1, "byte": 0}  # others may have been told, but nothing is stored
         places = after_save, before_save, draw_place_of_cut(operation_count, random)
         weights = AFTER_SAVE_SHARE, BEFORE_SAVE_SHARE, 1 - AFTER_SAVE_SHARE - BEFORE_SAVE_SHARE
-        fault = make_fault("cut_mid_write", select=(board,), parameters=random.choices(places, weights)[0])
-        return self._add(BlowKind.CUT_IN_SAVE, (board,), fault, draw_between(BRIEF_MS, random))
+        (place,), for_ms = random.choices(places, weights), draw_between(BRIEF_MS, random)
+        faults = (make_fault("cut_mid_write", select=(board,), parameters=place) for board in boards)
+        return [self._add(BlowKind.CUT_IN_SAVE, boards, fault, for_ms) for fault in faults][-1]
 
     def _partition(self, actor: str) -> Blow:
         near = self._draw_victims(actor, PARTITION_WEIGHTS)
@@ -179,12 +188,16 @@ class Blows:
         if self._random.random() < ONE_WAY_SHARE and "one_way" in self._allowed_kinds:
             senders, receivers = self._random.sample((near, far), 2)
             fault = make_fault("one_way", parameters={"from": senders, "to": receivers})
-        return self._add(BlowKind.PARTITION, near, fault, self._draw_length_ms())
+        for_ms = (self._watch.predict_next_change_ms(actor) or 0) - draw_between(BEFORE_CHANGE_MS, self._random)
+        if not BRIEF_MS[1] < for_ms < MAX_LONG_MS or self._random.random() >= UNTIL_CHANGE_SHARE:
+            for_ms = self._draw_length_ms()
+        return self._add(BlowKind.PARTITION, near, fault, for_ms)
 
     def _delay_messages(self, actor: str) -> Blow:
-        victims, delay_ms = self._draw_victims(actor, PARTITION_WEIGHTS), draw_between(DELAY_MS, self._random)
+        """For long, since a delay does harm only together with something that boards do or suffer meanwhile."""
+        victims, delay_ms = self._draw_victims(actor, DELAY_WEIGHTS), draw_between(DELAY_MS, self._random)
         fault = make_fault("delay", select=victims, parameters={"ms": float(delay_ms)})
-        return self._add(BlowKind.LATE_MESSAGES, victims, fault, self._draw_length_ms())
+        return self._add(BlowKind.LATE_MESSAGES, victims, fault, self._draw_long_ms())
 
     def _double_messages(self, actor: str) -> Blow:
         lateness = self._random.choice(({}, {"late_ms": draw_between(DELAY_MS, self._random)}))

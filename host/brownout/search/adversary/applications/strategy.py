@@ -30,11 +30,13 @@ ANSWER_MS = 1500  # the same, for the cues that a write brings about
 HESITATION_SHARE, HESITATION_MS = 0.35, (5, 700)  # of the blows: they come so much after their cue
 CONFLICT_SHARE, CONFLICT_MS = 0.35, 40  # of the writes before a blow: another follows within this time
 WRITE_INSIDE_SHARE = 0.8  # of the blows
+OWN_WRITE_SHARE = 0.7  # of the cuts in one board's save: the write is made at that board
 OVERLAP_SHARE = 0.2  # of the further blows: they come while the last one is in place
 EARLY_SHARE = 0.45  # of the others after a restart: they come at the first cue of a board, and not once all are back
 REPEAT_SHARE = 0.7  # of the recoveries: recent writes are sent again
 RECOVERY_MS = 6000  # the longest wait for boards to come back
 SETTLING_MS = (100, 2000)  # how long boards are left alone then
+DISPUTE_MS = 4000  # if boards then differ for so long, the attack ends
 LOAD_GAPS_MS = (0, 0, 600, 250)  # a seed has a steady load with one of these mean gaps; none with 0
 POLL_MS = 50
 
@@ -67,6 +69,15 @@ class ApplicationAdversary:
             if not rounds_left:
                 self._load_gap_ms = 0  # it would mend what the last round breaks
             self._play_round()
+            if self._is_dispute_lasting():
+                return
+
+    def _is_dispute_lasting(self) -> bool:
+        """Then the checks must see it, before a further write mends it."""
+        if self._load_gap_ms:
+            return False
+        self._wait_while(lambda: self._watch.is_disputed, DISPUTE_MS)
+        return self._watch.is_disputed
 
     def _make_steady_load(self) -> None:
         while self._load_gap_ms:
@@ -162,10 +173,11 @@ class ApplicationAdversary:
     def _ask_during(self, blow: Blow) -> None:
         """Some boards miss these writes. A board behind a partition cannot know them, and so must not answer a read."""
         random, clients = self._random, self._clients
-        if blow.kind is BlowKind.CUT_IN_SAVE:
-            clients.write(blow.boards if random.random() < 0.7 else self._moves.boards, after_ms=1)
-            return
         others = [board for board in self._moves.boards if board not in blow.boards]
+        if blow.kind is BlowKind.CUT_IN_SAVE:
+            is_own_write = len(blow.boards) == 1 and random.random() < OWN_WRITE_SHARE
+            clients.write(blow.boards if is_own_write else others or blow.boards, after_ms=1)
+            return
         if not others or random.random() >= WRITE_INSIDE_SHARE:
             return
         length_ms = max(2, blow.until_ms - self._moves.next_ms)
@@ -180,6 +192,9 @@ class ApplicationAdversary:
     def _await_next_chance(self, blow: Blow) -> str:
         """Returns the board at which the next blow of the round is aimed."""
         random, remaining_ms = self._random, blow.until_ms - self._moves.next_ms
+        if blow.kind is BlowKind.LATE_MESSAGES:
+            actor = self._await_cue(lambda one: one.board in blow.boards and self._is_rare(one), remaining_ms)
+            return actor or random.choice(blow.boards)
         if random.random() < OVERLAP_SHARE and len(blow.boards) < len(self._moves.boards):
             actor = self._await_cue(lambda one: one.board not in blow.boards and self._is_rare(one), remaining_ms)
             return actor or random.choice(self._moves.boards)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
@@ -10,7 +9,7 @@ from typing import Any, NamedTuple
 from ....execution.load.requests import PendingOperation
 from ....history.types import BoardEvent
 from ....protocols.hooks import OBSERVED_EVENT
-from ....subjects.own_firmware.boards.simulated.actions import ActionKind, BoardAction
+from ....subjects.own_firmware.boards.simulated.actions import ActionKind, BoardAction, find_shape
 from ....subjects.own_firmware.checks.shown_states import ROLE, SHOWS
 from ....subjects.own_firmware.lab.simulated import SimulatedProjectTestbed
 from ..cues import Action, CueFinder
@@ -25,8 +24,6 @@ STARTING_MS = 2500  # what a board does only so soon after a boot is not worth w
 BOOTING_MS = 400  # a save that comes so soon is a part of the boot
 SAVE_GAP_MS = 20  # flash operations that are closer together belong to one save
 KEPT_SAVE_COUNT = 6
-SHAPE_WORDS = 4
-WORD = re.compile(r"[A-Za-z_]{2,}")
 
 
 class Sighting(NamedTuple):
@@ -35,11 +32,6 @@ class Sighting(NamedTuple):
     board: str
     action: Action
     rarity: float
-
-
-def find_shape(text: str) -> str:
-    """Its first few words. Texts that differ only in numbers, boards and later words have the same."""
-    return " ".join(WORD.findall(text)[:SHAPE_WORDS])
 
 
 def _describe_value(value: Any) -> object:
@@ -62,10 +54,14 @@ class ApplicationWatch:
         self.starting_boards: set[str] = set()  # they have neither sent nor worked since their boot
         self.save_lengths: dict[str, deque[int]] = {}  # by board: the flash operations of its latest saves
         self.boot_save_lengths: dict[str, deque[int]] = {}  # the same, for those that come right after a boot
+        self._last_changes: dict[str, tuple[Action, int]] = {}  # by board: of an observed value, with its time
+        self._holding_times_ms: dict[Action, int] = {}  # from such a change to the board's next one
         self._boots_ms: dict[str, int] = {}
         self._last_writes_ms: dict[str, int] = {}
         self._awaited_firsts: dict[str, set[Action]] = {}
         self._observations: dict[str, dict[str, Any]] = {}
+        self._values: dict[str, dict[str, str]] = {}  # by name and board: the last that was observed or shown
+        self._agreed_values: dict[str, set[str]] = {}  # by name: those that all boards have had at once
         self._shown_states: dict[tuple[str, str], object] = {}
         testbed.on_action = self._on_board_action
         testbed.observer.subscribe(self._on_events)
@@ -79,7 +75,21 @@ class ApplicationWatch:
         assert cue is not None
         if self._now_ms > self._boots_ms.get(board, 0) + STARTING_MS and action not in (FIRST_MESSAGE, FIRST_WORK):
             self.usual_actions[action] = None
+        if action[0] is Means.OBSERVATION_CUES:
+            self._note_change(board, action)
         self.listener(Sighting(board, action, cue.rarity))
+
+    def _note_change(self, board: str, action: Action) -> None:
+        if (last := self._last_changes.get(board)) and self._now_ms > last[1]:
+            self._holding_times_ms.setdefault(last[0], self._now_ms - last[1])  # later ones may come from faults
+        self._last_changes[board] = action, self._now_ms
+
+    def predict_next_change_ms(self, board: str) -> int | None:
+        """In how long an observed value of the board changes again, if its state lasts as long as such a one did."""
+        action, since_ms = self._last_changes.get(board, (None, 0))
+        if action not in self._holding_times_ms:
+            return None
+        return since_ms + self._holding_times_ms[action] - self._now_ms
 
     def _see_if_first(self, board: str, action: Action) -> None:
         if action in self._awaited_firsts.get(board, ()):
@@ -119,6 +129,7 @@ class ApplicationWatch:
                 self._boots_ms[event.board] = self._now_ms
                 self._awaited_firsts[event.board] = {FIRST_MESSAGE, FIRST_WORK}
                 self._observations.pop(event.board, None)
+                self._last_changes.pop(event.board, None)
                 self.starting_boards.add(event.board)
             elif event.kind == "works":
                 self._see_if_first(event.board, FIRST_WORK)
@@ -135,12 +146,28 @@ class ApplicationWatch:
         old = self._observations.get(board, new)
         self._observations[board] = new
         for name, value in new.items():
+            if value is not None:
+                self._note_value(board, name, value)
             if value != old.get(name):
                 self._see(board, (Means.OBSERVATION_CUES, (name, _describe_value(value))))
+
+    def _note_value(self, board: str, name: str, value: object) -> None:
+        values = self._values.setdefault(name, {})
+        values[board] = repr(value)
+        if len(values) == len(self._testbed.names) and len({*values.values()}) == 1:
+            self._agreed_values.setdefault(name, set()).add(values[board])
+
+    @property
+    def is_disputed(self) -> bool:
+        """Whether boards differ in a value that they seem to share, since all have followed a change of it."""
+        shared_names = (name for name, values in self._agreed_values.items() if len(values) > 1)
+        return any(len({*self._values[name].values()}) > 1 for name in shared_names)
 
     def _see_sign(self, event: BoardEvent) -> None:
         """`state` and `leads` are shown again and again, so only their changes count."""
         key = event.board, event.kind
+        if event.kind == SHOWS:
+            self._note_value(event.board, event.fields["key"], event.fields["value"])
         if self._shown_states.get(key) != event.fields:
             self._shown_states[key] = event.fields
             self._see(event.board, (Means.OBSERVATION_CUES, event.kind))

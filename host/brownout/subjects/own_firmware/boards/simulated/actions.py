@@ -5,11 +5,15 @@ Must not change the run.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from enum import Enum, auto
 from typing import NamedTuple
 
 from .....on_gateway.mqtt_packets import PUBLISH, PacketError, PacketStream, parse_publish
+
+SHAPE_WORDS = 4
+WORD = re.compile(r"[A-Za-z_]{2,}")
 
 
 class ActionKind(Enum):
@@ -17,6 +21,7 @@ class ActionKind(Enum):
     READS = auto()  # `data` has the bytes as they came from the socket
     WRITES_FLASH = auto()
     WRITES_NVS = auto()  # `data` has the key and the value
+    LOSES_POWER = auto()
 
 
 class BoardAction(NamedTuple):
@@ -36,6 +41,11 @@ class SocketKind(Enum):
 
 
 ActionListener = Callable[[BoardAction], None]
+
+
+def find_shape(text: str) -> str:
+    """Its first few words. Texts that differ only in numbers, boards and later words have the same."""
+    return " ".join(WORD.findall(text)[:SHAPE_WORDS])
 
 
 class MessageReader:

@@ -247,6 +247,8 @@ class SimulatedBoard(ProgramBoard):
     def _reap_process(self, *, powered: bool) -> None:
         super()._reap_process(powered=powered)
         stop = ProgramStop.RESTART if powered else ProgramStop.POWER_LOSS
+        if not (powered or self._is_falling_asleep):
+            self._tell(ActionKind.LOSES_POWER)
         self.on_stop(ProgramStop.DEEP_SLEEP if self._is_falling_asleep else stop)
         self._turn, self._busy_until_us, self._after_pause = self._turn + 1, None, None
         if self._files is not None:
