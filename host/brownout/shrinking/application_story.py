@@ -202,7 +202,9 @@ def _iter_answers(history: History, lines: Sequence[Line]) -> Iterator[Line]:
         if operation.answered and operation.finished_ns:
             result = operation.status if operation.result is None else operation.result
             request = f"{operation.operation} {operation.key}".strip()
-            yield Line(Topic.CHANGE, operation.answered, operation.finished_ns, f"answers {request}: {result}", "answers")
+            yield Line(
+                Topic.CHANGE, operation.answered, operation.finished_ns, f"answers {request}: {result}", "answers"
+            )
 
 
 def _choose_lines(lines: Sequence[Line], fault_times_ns: Sequence[int]) -> list[Line]:

@@ -62,6 +62,7 @@ BENCHMARKS: BenchmarkTable = {
     "own-firmware": own_firmware.measure,
     "search": finding.measure,
     "first-run": first_run.measure,
+    "applications": first_run.measure_applications,
     "reproduce": reproducing.measure,
     "flood": flooding.measure,
     "observe": observing.measure,

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import itertools
 import statistics
-import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -17,6 +16,7 @@ from ...errors import RigError
 from ...search.custom_protocols import forget_trials
 from ...search.one_seed import try_seed
 from ...subjects.protocols.published_bugs import CAMPAIGN_FILE, PublishedBug, list_published_bugs, write_protocol
+from ...util.processor_time import read_processor_s
 from .measurements import Measurement
 from .workbench import Workbench
 
@@ -62,12 +62,12 @@ def _measure_median_cost(campaign_file: Path, first_seeds: Sequence[int], limit_
 def measure_cost_of_find(campaign_file: Path, first_seed: int, limit_s: float) -> float:
     """The CPU seconds until the first violation, or until the search has passed the limit."""
     forget_trials()
-    campaign, rig, started_s = read_campaign(campaign_file), load_rig("sim"), time.process_time()
+    campaign, rig, started_s = read_campaign(campaign_file), load_rig("sim"), read_processor_s()
     for seed in itertools.count(first_seed):
         result = try_seed(campaign, rig, seed)
         if result.verdict == "error":
             raise RigError(f"seed {seed} of {campaign_file}: {result.detail}")
-        cost_s = time.process_time() - started_s
+        cost_s = read_processor_s() - started_s
         if cost_s > limit_s or result.is_violation:
             break
     return cost_s

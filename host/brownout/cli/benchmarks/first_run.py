@@ -1,35 +1,61 @@
-"""Measures what the first `brownout run` of a new protocol finds, and what `explore` finds within 15 CPU seconds.
+"""Measures what the first `brownout run` of new code finds, and what `explore` finds within some CPU seconds.
 
-The mistakes are ordinary ones, in protocols that keep the campaign of `brownout new protocol`.
+The mistakes are ordinary ones: in protocols that keep the campaign of `brownout new protocol`, and in applications.
 """
 
 from __future__ import annotations
 
 import statistics
-import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from ... import load_rig, read_campaign
 from ...config.campaign.planner import plan
 from ...contracts import quiet
 from ...labs.simulated.runs import simulate
 from ...search.custom_protocols import forget_trials
-from ...search.short_search import search_briefly
-from ...subjects.protocols.published_bugs import CAMPAIGN_FILE, PublishedBug, list_ordinary_bugs, write_protocol
+from ...search.searched_run import search_for_run
+from ...subjects.protocols.published_bugs import (
+    CAMPAIGN_FILE,
+    PublishedBug,
+    list_application_bugs,
+    list_ordinary_bugs,
+    write_protocol,
+)
+from ...util.processor_time import read_processor_s
 from .finding import measure_cost_of_find
 from .measurements import Measurement
 from .workbench import Workbench
 
 SEED = 1
-EXPLORE_LIMIT_S = 15.0
-RUN_TARGET_PERCENT, EXPLORE_TARGET_PERCENT = 75.0, 90.0
-TARGET_COST_S = 8.0
+
+
+class Targets(NamedTuple):
+    """noun: what has the bugs. cost_s: of a run with its search."""
+
+    noun: str
+    explore_limit_s: float
+    run_percent: float
+    explore_percent: float
+    cost_s: float
+
+
+PROTOCOL_TARGETS = Targets("protocol", 15.0, 75.0, 90.0, 8.0)
+APPLICATION_TARGETS = Targets("application", 25.0, 50.0, 83.0, 15.0)
 
 
 def measure(workbench: Workbench, bugs: Sequence[PublishedBug] = ()) -> list[Measurement]:
     """bugs: by default, all."""
-    bugs = bugs or list_ordinary_bugs()
+    return _measure_finds(workbench, bugs or list_ordinary_bugs(), PROTOCOL_TARGETS)
+
+
+def measure_applications(workbench: Workbench, bugs: Sequence[PublishedBug] = ()) -> list[Measurement]:
+    return _measure_finds(workbench, bugs or list_application_bugs(), APPLICATION_TARGETS)
+
+
+def _measure_finds(workbench: Workbench, bugs: Sequence[PublishedBug], targets: Targets) -> list[Measurement]:
+    limit_s = targets.explore_limit_s
     missed_by_run, missed_by_explore = [], []
     for bug in bugs:
         workbench.progress(f"{bug.protocol}, {bug.name}", 0, 1)
@@ -37,24 +63,24 @@ def measure(workbench: Workbench, bugs: Sequence[PublishedBug] = ()) -> list[Mea
         write_protocol(bug, folder)
         if not is_first_run_invalid(folder / CAMPAIGN_FILE):
             missed_by_run.append(bug.name)
-        if measure_cost_of_find(folder / CAMPAIGN_FILE, SEED, EXPLORE_LIMIT_S) > EXPLORE_LIMIT_S:
+        if measure_cost_of_find(folder / CAMPAIGN_FILE, SEED, limit_s) > limit_s:
             missed_by_explore.append(bug.name)
 
     twins, accused, costs_s = {bug.protocol: bug for bug in bugs}, [], []
     for protocol, bug in twins.items():
         workbench.progress(f"{protocol}, sound", 0, 1)
-        folder, started_s = workbench.folder / "sound" / protocol, time.process_time()
+        folder, started_s = workbench.folder / "sound" / protocol, read_processor_s()
         write_protocol(bug, folder, is_planted=False)
         if is_first_run_invalid(folder / CAMPAIGN_FILE):
             accused.append(protocol)
-        costs_s.append(time.process_time() - started_s)
+        costs_s.append(read_processor_s() - started_s)
 
-    by_explore = f"`explore` finds within {EXPLORE_LIMIT_S:g} CPU seconds each"
+    by_explore = f"`explore` finds within {limit_s:g} CPU seconds each"
     return [
-        _summarise("the first `run` finds", len(bugs), missed_by_run, RUN_TARGET_PERCENT),
-        _summarise(by_explore, len(bugs), missed_by_explore, EXPLORE_TARGET_PERCENT),
+        _summarise("the first `run` finds", len(bugs), missed_by_run, targets.run_percent),
+        _summarise(by_explore, len(bugs), missed_by_explore, targets.explore_percent),
         Measurement.from_values(
-            "sound protocols that the first `run` accuses",
+            f"sound {targets.noun}s that the first `run` accuses",
             len(accused),
             "",
             0,
@@ -62,10 +88,10 @@ def measure(workbench: Workbench, bugs: Sequence[PublishedBug] = ()) -> list[Mea
             note=", ".join(accused),
         ),
         Measurement.from_values(
-            "CPU time of a sound protocol's run and search",
+            f"CPU time of a sound {targets.noun}'s run and search",
             statistics.median(costs_s),
             "s",
-            TARGET_COST_S,
+            targets.cost_s,
             samples=len(twins),
         ),
     ]
@@ -77,7 +103,7 @@ def is_first_run_invalid(campaign_file: Path) -> bool:
     campaign, rig = read_campaign(campaign_file), load_rig("sim")
     if simulate(plan(campaign, rig, SEED), rig, traced=False).verdict == "invalid":
         return True
-    return search_briefly(campaign, rig, quiet).counterexample is not None
+    return search_for_run(campaign, rig, quiet).counterexample is not None
 
 
 def _summarise(finder: str, bug_count: int, missed: Sequence[str], target_percent: float) -> Measurement:

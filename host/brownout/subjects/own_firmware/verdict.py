@@ -60,6 +60,8 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         if self.under_test.is_trial:
             return ()
         demands = (*shared_demands, *DEMANDS)
+        if self.under_test.on_time:  # A counterexample is about one bug, and has to be valid once that is mended.
+            demands = (*shared_demands, *(demand._replace(is_excused=lambda _run: True) for demand in DEMANDS))
         return [demand for demand in demands if demand.applies_to_one_kind or not self.under_test.only]
 
     def has_figures(self) -> bool:

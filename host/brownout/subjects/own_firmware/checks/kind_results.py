@@ -266,7 +266,8 @@ def _find_findings(
     for check in (check for check in checks if check.verdict is verdict):
         listed = check.findings or [finding_to_json(Finding(check.detail, check.evidence))]
         for finding in sorted(listed, key=lambda finding: "acquittal" in finding):
-            at_s = max((entry["at_s"] for entry in finding["evidence"] if entry.get("at_s")), default=None)
+            times_s = (entry.get("at_s") or entry.get("invoked_s") for entry in finding["evidence"])
+            at_s = max(filter(None, times_s), default=None)
             if with_undated if at_s is None else from_ns <= at_s * 1e9 < until_ns:
                 findings.setdefault(check.name, finding)
     return findings

@@ -3,7 +3,6 @@
 One board is also the referee, and lends the fuse to one heater at a time. A loan ends by itself unless it is renewed.
 """
 
-# ruff: noqa: PTH104, PTH123
 import json
 import os
 from time import ticks_diff, ticks_ms

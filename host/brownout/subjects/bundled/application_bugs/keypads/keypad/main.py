@@ -4,7 +4,6 @@ Each change has a version: a count, and the name of the keypad where it was made
 A keypad offers its code to each of the others until that one has confirmed it.
 """
 
-# ruff: noqa: PTH104, PTH123
 import asyncio
 import json
 import os

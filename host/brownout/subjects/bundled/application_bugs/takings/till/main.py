@@ -3,7 +3,6 @@
 A request is "ID add AMOUNT" or "ID read". A client that gets no answer may repeat it, at any till.
 """
 
-# ruff: noqa: PTH104, PTH107, PTH123, PTH208
 import json
 import os
 from time import ticks_diff, ticks_ms
