@@ -88,7 +88,7 @@ def tell_actions(plan: Plan, rig: Rig, until_s: float) -> list[ToldStep]:
 
     history = recorder.history()
     began_ns = history.manifest["began_ns"]
-    lines = sorted([*log.lines, *_iter_answers(history, log.lines)], key=lambda line: line.at_ns)
+    lines = sorted([*log.lines, *_iter_answers(history)], key=lambda line: line.at_ns)
     lines = [line for line in lines if (line.at_ns - began_ns) / 1e9 <= until_s + 1e-6]
     lines = [line for line in lines if line.at_ns >= began_ns or not line.is_message]
     read_shapes = {line.shape for line in log.lines if line.readers}
@@ -138,7 +138,7 @@ class ActionLog:
     def _note_reading(self, board: str, data: bytes) -> None:
         """Equal messages cannot be told apart, so the latest stands for them."""
         unmatched = (self._unmatched.get(board, b"") + data)[-KEPT_BYTES:]
-        for line in sorted(reversed(self._messages), key=lambda line: -len(line.payload)):
+        for line in sorted(self._messages, key=lambda line: (len(line.payload), line.at_ns), reverse=True):
             if line.payload and line.board != board and line.payload in unmatched:
                 unmatched = unmatched.replace(line.payload, b"", 1)
                 line.readers.setdefault(board, self._testbed.now_ns())
@@ -194,17 +194,15 @@ def _describe_file(name: str, old: bytes | None, new: bytes | None) -> str:
     return f"{name} has {_quote(new)}" if new else f"{name} is empty"
 
 
-def _iter_answers(history: History, lines: Sequence[Line]) -> Iterator[Line]:
+def _iter_answers(history: History) -> Iterator[Line]:
     """Those that came over the console. Others are messages."""
     if any(form.get("topic") for form in history.plan["under_test"].get("requests", {}).values()):
         return
     for operation in history.operations:
         if operation.answered and operation.finished_ns:
             result = operation.status if operation.result is None else operation.result
-            request = f"{operation.operation} {operation.key}".strip()
-            yield Line(
-                Topic.CHANGE, operation.answered, operation.finished_ns, f"answers {request}: {result}", "answers"
-            )
+            text = f"answers {operation.operation} {operation.key}".strip() + f": {result}"
+            yield Line(Topic.CHANGE, operation.answered, operation.finished_ns, text, "answers")
 
 
 def _choose_lines(lines: Sequence[Line], fault_times_ns: Sequence[int]) -> list[Line]:

@@ -24,6 +24,7 @@ from ...errors import RigError, UsageError
 from ...history.observation_log import LoggedValue
 from ...history.observation_reports import PLAIN_TEXT_KEY
 from ...history.types import History
+from ...labs.components.flash_image import BLOCK_BYTES
 from ...labs.simulated.runs import Simulated, simulate
 from ...protocols.hooks import OBSERVED_EVENT
 from ...shrinking.explicit import FailedRun, make_explicit_campaign, make_planned_campaign
@@ -36,9 +37,13 @@ BOOT_EFFORT = 200  # a boot costs about as much as so many calls of the simulato
 MAX_EFFORT = 200_000  # about 40 seconds of a processor
 RESTATING_TRIES = 3
 LAST_MARGIN_S = 0.25  # of a campaign, after its last step
-FIRST_STEP_S = 1.5  # no step is moved to before this time, at which boards may still be joining their network
+FIRST_STEP_S = 1.5  # no fault is moved to before this time
 MAX_GAP_S = 2.5  # an idle time that is longer is tried with this length
 SHORT_FAULT_S = 0.3
+# (how many of the last faults, how many of the writes before them), in the order in which they are tried
+LAST_ROUNDS = ((1, 3), (2, 3), (3, 3), (1, 100), (3, 100), (5, 100))
+OTHER_OPERATIONS = (0, 1, -1)  # a cut in a save is also tried after the flash operation that is so many later
+SCENE_START_S, SCENE_GAP_S, MAX_SCENE_S = 0.5, 0.7, 5.0  # of those writes
 MAX_MOVED_FAULTS = 3
 MAX_CUE_AGE_S = 1.0  # a fault that begins later after a change was not aimed at it
 
@@ -164,16 +169,12 @@ class TimetableShrinker:
                 low = middle + 1
 
     def _drop_first_steps(self) -> None:
-        """Most bugs need only the last round. It moves to the front, which makes all later tries cheap."""
-        steps, starts_s = _list_steps(self.campaign), [fault.at_s for fault in self.campaign.faults]
-        for kept_count in (1, 2, 3, 5):
-            if kept_count >= len(starts_s):
-                return
-            # The requests since the fault before them have set the scene.
-            earlier_s = starts_s[-kept_count - 1]
-            kept = [step for step in steps if _time_s(step) >= starts_s[-kept_count] or _is_request(step, earlier_s)]
-            saved_s = max(0.0, min(map(_time_s, kept)) - FIRST_STEP_S)
-            if self._try_steps([_move(step, -saved_s) for step in kept]):
+        """Most bugs need only the last faults. They move to the front, which makes all later tries cheap.
+
+        They then meet other timers and other flash contents, so each such campaign is tried in a few variants.
+        """
+        for steps in _iter_last_rounds(_list_steps(self.campaign)):
+            if any(map(self._try, _iter_variants(_with_steps(self.campaign, steps)))):
                 return
 
     def _remove_steps(self, *kinds: type) -> None:
@@ -228,8 +229,37 @@ def _time_s(step: Step) -> float:
     return step.at_s or 0.0
 
 
-def _is_request(step: Step, after_s: float) -> bool:
-    return not isinstance(step, FaultSpec) and _time_s(step) > after_s
+def _iter_last_rounds(steps: Sequence[Step]) -> Iterator[list[Step]]:
+    """The last few faults with the requests around them. Earlier writes come first, in quick succession."""
+    steps = sorted(steps, key=_time_s)
+    starts_s = sorted({step.at_s for step in steps if isinstance(step, FaultSpec)})
+    for fault_count, scene_length in LAST_ROUNDS:
+        if fault_count > len(starts_s):
+            continue
+        first_s = starts_s[-fault_count]
+        requests = [step for step in steps if not isinstance(step, FaultSpec)]
+        first_s = min([first_s, *(_time_s(one) for one in requests if first_s - MAX_CUE_AGE_S < _time_s(one))])
+        earlier = [one for one in requests if _time_s(one) < first_s and not _is_read(one)][-scene_length:]
+        gap_s = min(SCENE_GAP_S, MAX_SCENE_S / max(1, len(earlier)))
+        scene = [_move(one, SCENE_START_S + index * gap_s - _time_s(one)) for index, one in enumerate(earlier)]
+        saved_s = first_s - (FIRST_STEP_S + len(scene) * gap_s)
+        if saved_s > 0:
+            yield [*scene, *(_move(step, -saved_s) for step in steps if _time_s(step) >= first_s)]
+
+
+def _iter_variants(campaign: Campaign) -> Iterator[Campaign]:
+    yield campaign
+    yield replace(campaign, chance={"seed": campaign.chance["seed"] + 1})
+    cuts = [fault for fault in campaign.faults if "operation" in fault.parameters]
+    for more in OTHER_OPERATIONS if cuts else ():
+        place = {"operation": max(1, cuts[-1].parameters["operation"] + more), "byte": BLOCK_BYTES}
+        last_cuts = [cut for cut in cuts if cut.at_s == cuts[-1].at_s]
+        faults = (replace(fault, parameters=place) if fault in last_cuts else fault for fault in campaign.faults)
+        yield replace(campaign, faults=tuple(faults))
+
+
+def _is_read(step: Step) -> bool:
+    return isinstance(step, PlannedOperation) and step.operation in ("read", "get")
 
 
 def _list_steps(campaign: Campaign) -> list[Step]:

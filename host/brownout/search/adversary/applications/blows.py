@@ -25,6 +25,7 @@ from .watch import ApplicationWatch
 class BlowKind(Enum):
     RESTART = auto()
     CUT_IN_SAVE = auto()
+    CUT_IN_BURST = auto()  # of writes, which lets a board tidy its files or begin a new one
     PARTITION = auto()
     LATE_MESSAGES = auto()
     DOUBLED_MESSAGES = auto()
@@ -34,6 +35,7 @@ class BlowKind(Enum):
 WEIGHT_BY_KIND = {
     BlowKind.RESTART: 4.0,
     BlowKind.CUT_IN_SAVE: 3.0,
+    BlowKind.CUT_IN_BURST: 4.0,
     BlowKind.PARTITION: 4.0,
     BlowKind.LATE_MESSAGES: 1.8,
     BlowKind.DOUBLED_MESSAGES: 0.7,
@@ -56,6 +58,7 @@ DELAY_MS = (150, 2500)
 DELAY_WEIGHTS = (3.0, 1.5, 0.0, 0.0, 3.0)  # of its victims, as for a restart
 GROUP_CUT_SHARE = 0.35  # of the cuts in a save: all boards but one get it, since any other copy would mend the damage
 AFTER_SAVE_SHARE, BEFORE_SAVE_SHARE = 0.25, 0.15  # of the cuts in a save; the others come anywhere inside it
+BURST_OPERATIONS = 24  # a cut in a burst comes after one of so many flash operations
 BOOT_SAVE_SHARE = 0.25  # of the brief restarts of a board that saves at its boot: that save is cut too
 AIMED_KINDS = (*POWER_CUT_FAULTS, "cut_mid_write", "split", "one_way")
 
@@ -69,7 +72,7 @@ class Blow(NamedTuple):
 
     @property
     def is_restart(self) -> bool:
-        return self.kind in (BlowKind.RESTART, BlowKind.CUT_IN_SAVE)
+        return self.kind in (BlowKind.RESTART, BlowKind.CUT_IN_SAVE, BlowKind.CUT_IN_BURST)
 
 
 def draw_between(bounds: tuple[int, int], random: Random) -> int:
@@ -102,6 +105,7 @@ class Blows:
         strikes: dict[BlowKind, Callable[[str], Blow]] = {
             BlowKind.RESTART: self._restart,
             BlowKind.CUT_IN_SAVE: self._cut_in_save,
+            BlowKind.CUT_IN_BURST: self._cut_in_burst,
             BlowKind.PARTITION: self._partition,
             BlowKind.LATE_MESSAGES: self._delay_messages,
             BlowKind.DOUBLED_MESSAGES: self._double_messages,
@@ -120,6 +124,7 @@ class Blows:
         return {
             BlowKind.RESTART: "cut" in allowed,
             BlowKind.CUT_IN_SAVE: "cut_mid_write" in allowed and bool(self._watch.save_lengths),
+            BlowKind.CUT_IN_BURST: "cut_mid_write" in allowed and bool(self._watch.tidying_boards),
             BlowKind.PARTITION: "split" in allowed,
             BlowKind.LATE_MESSAGES: "delay" in allowed,
             BlowKind.DOUBLED_MESSAGES: "duplicate" in allowed and self._moves.uses_datagrams,
@@ -169,6 +174,12 @@ class Blows:
         others = tuple(name for name in sorted(lengths_by_board) if name != board)
         victims = others if len(others) > 1 and random.random() < GROUP_CUT_SHARE else (board,)
         return self._arm_cut(victims, lengths_by_board[victims[0]])
+
+    def _cut_in_burst(self, _actor: str) -> Blow:
+        boards = (self._random.choice(sorted(self._watch.tidying_boards)),)
+        place = {"operation": self._random.randint(1, BURST_OPERATIONS), "byte": BLOCK_BYTES}
+        fault = make_fault("cut_mid_write", select=boards, parameters=place)
+        return self._add(BlowKind.CUT_IN_BURST, boards, fault, draw_between(BRIEF_MS, self._random))
 
     def _arm_cut(self, boards: tuple[str, ...], save_lengths: Sequence[int]) -> Blow:
         random = self._random

@@ -53,6 +53,9 @@ class ApplicationMoves:
     def uses_datagrams(self) -> bool:
         return bool(self._testbed.lab.direct_links.air.used_links & {UDP, ESP_NOW})
 
+    def has_power(self, board: str) -> bool:
+        return bool(self._testbed.boards[board].on)
+
     def add_fault(self, fault: FaultSpec) -> None:
         """fault: it begins at `next_fault_ms` or later."""
         self._faults.append(fault)

@@ -14,7 +14,7 @@ from random import Random
 from ....util.clock import Clock
 from ..cues import Action
 from ..tactics import Means
-from .blows import Blow, BlowKind, Blows, draw_between, vary_weights
+from .blows import BURST_OPERATIONS, Blow, BlowKind, Blows, draw_between, vary_weights
 from .clients import ApplicationClients
 from .moves import ApplicationMoves
 from .watch import CUE_MEANS, FIRST_MESSAGE, FIRST_WORK, ApplicationWatch, Sighting
@@ -174,6 +174,9 @@ class ApplicationAdversary:
         """Some boards miss these writes. A board behind a partition cannot know them, and so must not answer a read."""
         random, clients = self._random, self._clients
         others = [board for board in self._moves.boards if board not in blow.boards]
+        if blow.kind is BlowKind.CUT_IN_BURST:
+            self._write_until_cut(blow.boards)
+            return
         if blow.kind is BlowKind.CUT_IN_SAVE:
             is_own_write = len(blow.boards) == 1 and random.random() < OWN_WRITE_SHARE
             clients.write(blow.boards if is_own_write else others or blow.boards, after_ms=1)
@@ -188,6 +191,12 @@ class ApplicationAdversary:
             clients.write(side, after_ms=draw_between((2, length_ms), random) // 2 + 1)
         if not blow.is_restart:
             clients.read(random.choice(blow.boards), after_ms=length_ms * 3 // 4)
+
+    def _write_until_cut(self, boards: Sequence[str]) -> None:
+        for _write in range(BURST_OPERATIONS):
+            if self._moves.has_power(boards[0]):
+                self._clients.write(boards)
+                self._sleep(POLL_MS)
 
     def _await_next_chance(self, blow: Blow) -> str:
         """Returns the board at which the next blow of the round is aimed."""

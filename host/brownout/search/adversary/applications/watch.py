@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
+from statistics import median
 from typing import Any, NamedTuple
 
 from ....execution.load.requests import PendingOperation
@@ -24,6 +25,7 @@ STARTING_MS = 2500  # what a board does only so soon after a boot is not worth w
 BOOTING_MS = 400  # a save that comes so soon is a part of the boot
 SAVE_GAP_MS = 20  # flash operations that are closer together belong to one save
 KEPT_SAVE_COUNT = 6
+LONG_SAVE_FACTOR = 2
 
 
 class Sighting(NamedTuple):
@@ -54,6 +56,7 @@ class ApplicationWatch:
         self.starting_boards: set[str] = set()  # they have neither sent nor worked since their boot
         self.save_lengths: dict[str, deque[int]] = {}  # by board: the flash operations of its latest saves
         self.boot_save_lengths: dict[str, deque[int]] = {}  # the same, for those that come right after a boot
+        self.tidying_boards: set[str] = set()  # some of their saves are far longer than the usual ones
         self._last_changes: dict[str, tuple[Action, int]] = {}  # by board: of an observed value, with its time
         self._holding_times_ms: dict[Action, int] = {}  # from such a change to the board's next one
         self._boots_ms: dict[str, int] = {}
@@ -117,6 +120,8 @@ class ApplicationWatch:
         else:
             lengths.append(operation_count)
         self._last_writes_ms[board] = self._now_ms
+        if lengths[-1] > LONG_SAVE_FACTOR * median(lengths):
+            self.tidying_boards.add(board)
 
     def on_answer(self, pending: PendingOperation) -> None:
         operation = pending.operation
