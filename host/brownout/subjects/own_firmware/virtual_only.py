@@ -29,6 +29,8 @@ def explain_virtual_fault(fault: FaultSpec | PlannedFault) -> str:
         return "only the router of virtual MicroPython boards can change its `channel`; use --rig virtual"
     if fault.kind in WORLD_KINDS:
         return f"`{fault.kind}` needs virtual MicroPython boards; remove that fault, or use --rig virtual"
+    if fault.kind == "duplicate":
+        return "only virtual MicroPython boards can get datagrams twice; remove `duplicate`, or use --rig virtual"
     if fault.kind == "jump":
         return "only the clocks of virtual MicroPython boards can be set; remove `jump`, or use --rig virtual"
     return ""

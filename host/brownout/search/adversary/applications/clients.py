@@ -77,7 +77,8 @@ class ApplicationClients:
         """At one of these boards."""
         if not self.can_write:
             return
-        choice = self._random.choice([*self._writes, *self._inputs])
+        choices: list[str | BoardInput] = [*self._writes, *self._inputs]
+        choice = self._random.choice(choices)
         if isinstance(choice, BoardInput):
             self.moves.add_input(self._draw_input(choice, boards), after_ms)
         else:

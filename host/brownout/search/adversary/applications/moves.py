@@ -34,7 +34,8 @@ class ApplicationMoves:
         self.operations = list(campaign.workload.operations)
         self._faults: list[FaultSpec] = []
         self._inputs = list(self._under_test.inputs)
-        self._step_times_ms = {round(1000 * entry.at_s) for entry in (*self.operations, *self._inputs) if entry.at_s}
+        times_s = [*(entry.at_s for entry in self.operations), *(entry.at_s for entry in self._inputs)]
+        self._step_times_ms = {round(1000 * at_s) for at_s in times_s if at_s}
 
     @property
     def next_ms(self) -> int:

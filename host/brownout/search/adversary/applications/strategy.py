@@ -186,7 +186,8 @@ class ApplicationAdversary:
         length_ms = max(2, blow.until_ms - self._moves.next_ms)
         sides: list[Sequence[str]] = [others]
         if not blow.is_restart:
-            sides = random.choice((sides, sides, [others, blow.boards], [blow.boards]))
+            choices: list[list[Sequence[str]]] = [sides, sides, [others, blow.boards], [blow.boards]]
+            sides = random.choice(choices)
         for side in sides * random.choice((1, 1, 2)):
             clients.write(side, after_ms=draw_between((2, length_ms), random) // 2 + 1)
         if not blow.is_restart:

@@ -106,7 +106,7 @@ class ApplicationWatch:
             text = (action.topic + b" " + action.data).decode(errors="replace")
             self._see(action.board, (Means.MESSAGE_CUES, find_shape(text)))
         elif action.kind is ActionKind.WRITES_FLASH:
-            self._note_save(action.board, action.count)
+            self._note_save(action.board, action.operation_count)
             self._see(action.board, WRITE)
         elif action.kind is ActionKind.WRITES_NVS:
             self._see(action.board, WRITE)

@@ -27,6 +27,7 @@ from ....config.faults.outage_kinds import (
     name_outage,
 )
 from ....history.consoles.notices import is_end_of_program
+from ....history.evidence_types import evidence_time_s
 from ....history.finding_kinds import Rule
 from ....history.types import DEAD_CONNECTION, Check, FaultStage, MqttEventKind, Verdict
 from ....history.verdict import NOT_TRIED as NOT_TRIED
@@ -266,8 +267,7 @@ def _find_findings(
     for check in (check for check in checks if check.verdict is verdict):
         listed = check.findings or [finding_to_json(Finding(check.detail, check.evidence))]
         for finding in sorted(listed, key=lambda finding: "acquittal" in finding):
-            times_s = (entry.get("at_s") or entry.get("invoked_s") for entry in finding["evidence"])
-            at_s = max(filter(None, times_s), default=None)
+            at_s = max(filter(None, map(evidence_time_s, finding["evidence"])), default=None)
             if with_undated if at_s is None else from_ns <= at_s * 1e9 < until_ns:
                 findings.setdefault(check.name, finding)
     return findings

@@ -22,7 +22,8 @@ from .inputs import DueInput, InputGiver, iter_due_inputs
 
 # Boards act at whole microseconds, and steps at whole milliseconds plus these offsets. So no two share an instant, at
 # which their order would depend on when each was added.
-FAULT_OFFSET_NS, INPUT_OFFSET_NS, REQUEST_OFFSET_NS, REPEAT_OFFSET_NS = 100, 300, 500, 700
+FAULT_OFFSET_NS, INPUT_OFFSET_NS, REQUEST_OFFSET_NS, REPEAT_OFFSET_NS = 100, 300, 400, 700
+OFFSET_COUNT = 300  # each request adds its own, since its retries come at whole milliseconds after it
 LAST_STEP_S = 0.001  # a step at the campaign's very end comes within this time
 
 
@@ -80,13 +81,13 @@ class TimetableInjector(RecoveryAwareInjector):
         assert self._requests is not None
         number = len(self._operations)
         self._operations.append(operation)
-        self._call_at(operation.at_s, REQUEST_OFFSET_NS, partial(self._requests.send, number))
+        self._call_at(operation.at_s, REQUEST_OFFSET_NS + number % OFFSET_COUNT, partial(self._requests.send, number))
         for board, delay_s in operation.again.items():
             self.add_repeat(number, board, operation.at_s + delay_s)
         return number
 
     def add_repeat(self, number: int, board: str, at_s: float) -> None:
-        self._call_at(at_s, REPEAT_OFFSET_NS, partial(self._repeat_if_safe, number, board))
+        self._call_at(at_s, REPEAT_OFFSET_NS + number % OFFSET_COUNT, partial(self._repeat_if_safe, number, board))
 
     def can_repeat(self, number: int) -> bool:
         """Only once the request has ended without a refusal. Otherwise a copy could succeed after a refusal."""

@@ -25,13 +25,13 @@ class ActionKind(Enum):
 
 
 class BoardAction(NamedTuple):
-    """topic: of an MQTT message. count: how many flash operations the board has made in this turn."""
+    """topic: of an MQTT message. operation_count: how many flash operations the board has made in this turn."""
 
     board: str
     kind: ActionKind
     data: bytes = b""
     topic: bytes = b""
-    count: int = 0
+    operation_count: int = 0
 
 
 class SocketKind(Enum):

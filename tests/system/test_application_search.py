@@ -1,0 +1,101 @@
+"""The search for bugs in MicroPython applications: its attacks, its shrinking, and the story of what it finds."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from brownout import load_rig, plan, read_campaign, simulate
+from brownout.search.adversary.applications.attack import ApplicationAttack
+from brownout.search.application_search import search_application
+from brownout.search.one_seed import try_seed
+from brownout.search.searched_run import is_search_due
+from brownout.shrinking.application_story import tell_actions
+from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, PROOF_FILE, list_application_bugs, write_protocol
+from cli_runner import run_brownout
+from drawn_applications import load_application
+
+pytestmark = pytest.mark.rest
+
+CUT = {"kind": "cut", "at_s": 3, "for_s": 2}
+SPLIT = {"kind": "split", "shape": "halves", "at_s": 6, "for_s": 2}
+BUGS = {bug.name: bug for bug in list_application_bugs()}
+
+# Only a cut between its last two flash operations loses the count.
+COUNTER = """\
+import os, time
+count = int(open("count").read()) if "count" in os.listdir() else 0
+print("found count", count)
+while True:
+    time.sleep(1)
+    count += 1
+    with open("new", "w") as file:
+        file.write(str(count))
+    if "count" in os.listdir():
+        os.remove("count")
+    os.rename("new", "count")
+    print("promised count", count)
+"""
+
+
+def test_search_is_due_only_for_an_application_with_faults_and_no_script():
+    campaign = load_application("tally", {"fault": [CUT]})
+    assert is_search_due(campaign)
+    assert not is_search_due(replace(campaign, faults=()))
+    assert not is_search_due(replace(campaign, under_test=replace(campaign.under_test, requests={})))
+    assert not is_search_due(ApplicationAttack(campaign, load_rig("sim"), 1).campaign)
+
+
+@pytest.mark.repeats(keep=1)
+@pytest.mark.parametrize(("name", "seed"), [(name, seed) for seed in (2, 1, 3) for name in ("valves", "tally", "shop")])
+def test_record_of_an_attack_is_the_same_run_and_accuses_no_sound_application(name, seed):
+    rig, campaign = load_rig("sim"), load_application(name, {"fault": [CUT] if name == "tally" else [CUT, SPLIT]})
+    attack = ApplicationAttack(campaign, rig, seed)
+    attacked = attack.run()
+    assert attacked.verdict == "valid"
+    assert simulate(plan(attack.campaign, rig, seed), rig).trace_hash == attacked.trace_hash
+
+
+@pytest.mark.long
+def test_find_is_shrunk_and_told_and_passes_once_mended():
+    rig, flawed = load_rig("sim"), load_application("tally", {"fault": [CUT]}, under_test__values__flawed=True)
+    found = search_application(flawed, rig, lambda *_progress: None).counterexample.campaign
+    assert len(found.faults) <= 2
+
+    story = " | ".join(step["action"] for step in tell_actions(plan(found, rig, 7), rig, until_s=60))
+    places = [story.index("is asked"), story.index("writes to flash"), *map(story.rindex, ("loses power", "boots"))]
+    assert places == sorted(places)
+
+    sound = load_application("tally", {"fault": [CUT]}).under_test
+    mended = replace(found, under_test=replace(found.under_test, files=sound.files, values=sound.values))
+    assert [simulate(plan(one, rig, 7), rig).verdict for one in (found, mended)] == ["invalid", "valid"]
+
+
+def test_explore_draws_the_place_of_a_cut_across_the_save(tmp_path):
+    (tmp_path / "main.py").write_text(COUNTER)
+    (tmp_path / "campaign.toml").write_text(
+        '[campaign]\nname = "counter"\nduration_s = 8\nboards = 1\n'
+        '[under_test]\nprogram = "main.py"\nworks = { line = "^promised " }\nevery_s = 1\n'
+        '[[fault]]\nkind = "cut_mid_write"\nat_s = 3\n'
+    )
+    campaign, rig = read_campaign(tmp_path / "campaign.toml"), load_rig("sim")
+    assert any(try_seed(campaign, rig, seed).is_violation for seed in range(1, 41))
+
+
+@pytest.mark.long
+def test_run_tells_what_its_search_has_found(tmp_path):
+    write_protocol(BUGS["loan-forgotten-at-boot"], tmp_path)
+    screen = run_brownout("run", CAMPAIGN_FILE, "--rig", "sim", "--seed", "1", code=1, folder=tmp_path).stdout
+    assert all(words in screen for words in ("found by the search", "loses power", "sends `", "heating 0 → 1"))
+    assert "replay" not in screen
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", BUGS)
+def test_each_mistake_of_the_benchmark_has_a_proof(tmp_path, name):
+    rig, verdicts = load_rig("sim"), []
+    for is_planted in (True, False):
+        folder = tmp_path / str(is_planted)
+        write_protocol(BUGS[name], folder, is_planted=is_planted)
+        verdicts.append(simulate(plan(read_campaign(folder / PROOF_FILE), rig, 1), rig).verdict)
+    assert verdicts == ["invalid", "valid"]
