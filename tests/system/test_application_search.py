@@ -47,7 +47,7 @@ def test_search_is_due_only_for_an_application_with_faults_and_no_script():
 
 
 @pytest.mark.repeats(keep=1)
-@pytest.mark.parametrize(("name", "seed"), [(name, seed) for seed in (2, 1, 3) for name in ("valves", "tally", "shop")])
+@pytest.mark.parametrize(("name", "seed"), [(name, seed) for seed in (2, 1, 3) for name in ("tally", "valves", "shop")])
 def test_record_of_an_attack_is_the_same_run_and_accuses_no_sound_application(name, seed):
     rig, campaign = load_rig("sim"), load_application(name, {"fault": [CUT] if name == "tally" else [CUT, SPLIT]})
     attack = ApplicationAttack(campaign, rig, seed)
@@ -63,7 +63,7 @@ def test_find_is_shrunk_and_told_and_passes_once_mended():
     assert len(found.faults) <= 2
 
     story = " | ".join(step["action"] for step in tell_actions(plan(found, rig, 7), rig, until_s=60))
-    places = [story.index("is asked"), story.index("writes to flash"), *map(story.rindex, ("loses power", "boots"))]
+    places = [story.index("is asked"), story.index("answers"), *map(story.rindex, ("loses power", "boots"))]
     assert places == sorted(places)
 
     sound = load_application("tally", {"fault": [CUT]}).under_test

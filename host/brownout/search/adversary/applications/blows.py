@@ -48,6 +48,7 @@ PARTITION_AFTER_RESTART_FACTOR = 2.0  # a board that has just come back has the 
 RESTART_WEIGHTS = (4.0, 1.5, 1.5, 1.0, 2.5)
 # The same for the boards that a partition cuts off.
 PARTITION_WEIGHTS = (4.0, 3.0, 0.0, 1.0, 0.0)
+ROLE_SHARE = 0.25  # of all blows: they hit a board that does something that no other does
 ONE_WAY_SHARE = 0.25  # of the partitions
 # The ranges of a fault's length. A brief one ends before any timeout, and a long one is as long as the campaign's.
 BRIEF_MS, MEDIUM_MS, LONG_FACTORS, MAX_LONG_MS = (100, 500), (500, 2500), (0.6, 1.5), 20_000
@@ -148,6 +149,8 @@ class Blows:
         others = [board for board in boards if board != actor]
         if not others:
             return (actor,)
+        if (boards_with_roles := self._watch.list_boards_with_roles()) and random.random() < ROLE_SHARE:
+            return (random.choice(boards_with_roles),)
         group = random.sample(boards, random.randint(min(2, len(others)), len(others)))
         (victims,) = random.choices(([actor], [random.choice(others)], others, group, boards), weights)
         return tuple(sorted(victims))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from statistics import median
 from typing import Any, NamedTuple
@@ -26,6 +26,7 @@ BOOTING_MS = 400  # a save that comes so soon is a part of the boot
 SAVE_GAP_MS = 20  # flash operations that are closer together belong to one save
 KEPT_SAVE_COUNT = 6
 LONG_SAVE_FACTOR = 2
+ROLE_COUNT = 3  # a board that has done something so often, and no other has, has a role
 
 
 class Sighting(NamedTuple):
@@ -50,7 +51,7 @@ class ApplicationWatch:
         self._testbed = testbed
         self._cues = CueFinder(frozenset(CUE_MEANS), period_ms)
         self.listener: Callable[[Sighting], None] = lambda _sighting: None
-        self.usual_actions: dict[Action, None] = {}  # those that boards also take long after their boot
+        self.usual_actions: dict[Action, Counter[str]] = {}  # how often each board has taken it, long after a boot
         is_observed = testbed.under_test.is_observed or testbed.under_test.state_signs
         self.expected_means = {Means.OBSERVATION_CUES} if is_observed else set()  # even before the first such cue
         self.starting_boards: set[str] = set()  # they have neither sent nor worked since their boot
@@ -77,7 +78,7 @@ class ApplicationWatch:
         cue = self._cues.find_cue(board, [action], self._now_ms, is_busiest=False)
         assert cue is not None
         if self._now_ms > self._boots_ms.get(board, 0) + STARTING_MS and action not in (FIRST_MESSAGE, FIRST_WORK):
-            self.usual_actions[action] = None
+            self.usual_actions.setdefault(action, Counter())[board] += 1
         if action[0] is Means.OBSERVATION_CUES:
             self._note_change(board, action)
         self.listener(Sighting(board, action, cue.rarity))
@@ -86,6 +87,11 @@ class ApplicationWatch:
         if (last := self._last_changes.get(board)) and self._now_ms > last[1]:
             self._holding_times_ms.setdefault(last[0], self._now_ms - last[1])  # later ones may come from faults
         self._last_changes[board] = action, self._now_ms
+
+    def list_boards_with_roles(self) -> list[str]:
+        """Such as a hub or a leader."""
+        lone = (counts for counts in self.usual_actions.values() if len(counts) == 1)
+        return [board for counts in lone for board, count in counts.items() if count >= ROLE_COUNT]
 
     def predict_next_change_ms(self, board: str) -> int | None:
         """In how long an observed value of the board changes again, if its state lasts as long as such a one did."""
