@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import replace
 from random import Random
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 from ..config.campaign.file import Campaign
 from ..config.campaign.fit import slow_down_campaign, substitute_unsupported_faults
@@ -20,7 +20,6 @@ from ..history.types import Check, Verdict
 from ..labs.simulated.network import NetworkNoise
 from ..labs.simulated.runs import Simulated, simulate
 from ..protocols.registry import single_board_config
-from .adversary.applications.attack import ApplicationAttack, can_attack_application
 from .adversary.attack import Attack
 from .assumptions import pin_settings
 from .blame import are_settings_to_blame, shows_hang
@@ -33,10 +32,13 @@ from .outage_variations import draw_outage_campaign
 from .swarm import SwarmRun, draw_swarm_run
 from .themes import ADVERSARY_THEME, choose_theme
 
+if TYPE_CHECKING:
+    from .adversary.applications.attack import ApplicationAttack
+
 UNREPEATED = "repetition"  # in place of a check's name, for a violation that its record did not repeat
 THEME_PERIOD = 5  # with a user's code, one seed in so many has a theme in place of the adversary
 VARIATION_PERIOD = 10  # the same for an application and its own outages, whose runs are several times as long
-DrawnRun = Attack | ApplicationAttack | SwarmRun
+DrawnRun: TypeAlias = "Attack | ApplicationAttack | SwarmRun"
 
 
 def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> DrawnRun:
@@ -47,6 +49,8 @@ def draw_seed(campaign: Campaign, rig: Rig, seed: int) -> DrawnRun:
     campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={}, steps=())
     load_code_of(campaign)
     if campaign.under_test is not None:
+        from .adversary.applications.attack import ApplicationAttack, can_attack_application  # it is slow to import
+
         turn, remainder = divmod(seed, VARIATION_PERIOD) if can_attack_application(campaign, rig) else (seed, 0)
         if remainder:
             return ApplicationAttack(campaign, rig, seed)

@@ -29,7 +29,7 @@ from ...labs.simulated.runs import Simulated, simulate
 from ...protocols.hooks import OBSERVED_EVENT
 from ...shrinking.explicit import FailedRun, make_explicit_campaign, make_planned_campaign
 from ...util.ddmin import minimal_failing_subset
-from ..adversary.applications.attack import make_timetable
+from ..timetables import make_timetable
 from .failure_oracle import FailureOracle
 from .shrinker import campaign_size
 

@@ -11,7 +11,6 @@ from random import Random
 from .... import checkers
 from ....config.campaign.file import Campaign
 from ....config.campaign.planner import load_code_of, plan
-from ....config.campaign.workload import WorkloadPlan
 from ....config.rig.file import Rig, choose_boards
 from ....contracts import quiet
 from ....execution.base_session import RunStoppedError
@@ -21,6 +20,7 @@ from ....subjects.own_firmware.lab.session import OutageSession
 from ....subjects.own_firmware.lab.simulated import SimulatedProjectTestbed
 from ....subjects.own_firmware.projects.stored import find_project_secrets
 from ....subjects.own_firmware.serving.session import ServingSession, choose_outage_session
+from ...timetables import make_timetable
 from .blows import Blows
 from .clients import ApplicationClients
 from .moves import ApplicationMoves
@@ -102,25 +102,3 @@ class ApplicationAttack:
         blows = Blows(self._written, moves, watch, self._random)
         ApplicationAdversary(testbed.clock, moves, watch, blows, self._clients, self._random, stop_at_violation).run()
         finish()
-
-
-def make_timetable(campaign: Campaign) -> Campaign:
-    """The same as a record: nothing is drawn or waits for the boards, and its requests are to be listed."""
-    assert campaign.under_test is not None
-    under_test = replace(campaign.under_test, on_time=True, by_kind=False, only="", labs=0, search_s=0.0)
-    load = campaign.workload
-    if under_test.requests:
-        load = WorkloadPlan(
-            keys=load.keys,
-            mix=load.mix,
-            rumours_per_s=0.0,
-            operation_timeout_s=load.operation_timeout_s,
-            model=load.model,
-            consistency=load.consistency,
-            is_brief=True,
-            until_served=True,
-        )
-    # Faults that are made blindly may meet nothing.
-    checks = replace(campaign.checks, operations_at_least=0, allow_idle_faults=True)
-    campaign = replace(campaign, waits=(), nemesis=None, churn=None, as_written=None, repeat=1)
-    return replace(campaign, under_test=under_test, workload=load, checks=checks)
