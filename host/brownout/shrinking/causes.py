@@ -14,6 +14,7 @@ from ..config.campaign.planner import plan as plan_run
 from ..config.rig.file import Rig, load_rig
 from ..errors import RigError, UsageError
 from ..history.causes import Causes, FurtherCauses, find_first_check
+from ..history.evidence_types import evidence_time_s
 from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import DEGRADATION_CHECK, Check, History, Verdict
 from ..history.verdict import VerdictDocument
@@ -82,7 +83,7 @@ def _find_actions(plan: Plan, rig: Rig, check: Mapping[str, Any]) -> Causes | No
     if not can_tell_actions(plan, rig, check):
         return None
     causes = _make_empty_causes(check)
-    times_s = [entry.get(key) or 0 for entry in check["first"].get("proof", ()) for key in TIME_KEYS]
+    times_s = map(evidence_time_s, check["first"].get("proof", ()))
     try:
         with discard_prints():
             causes["actions"] = tell_actions(plan, rig, max([causes["at_s"], *times_s]))

@@ -46,7 +46,7 @@ def measure(
 
 
 def _measure_median_cost(campaign_file: Path, first_seeds: Sequence[int], limit_s: float) -> float:
-    """A trial ends once it has cost more than the median can be. If most trials have missed, the others are left out."""
+    """A trial ends once it has cost more than the median can be. If most have missed, the others are left out."""
     costs_s: list[float] = []
     middle = len(first_seeds) // 2
     for count, first_seed in enumerate(first_seeds, 1):
