@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from ..history.failed_test import TEST_FAILED, read_failed_test
 from ..history.search_record import SEARCH_CHECK
 from ..history.verdict import LEFT_STEPS_KEY, CheckDocument, VerdictDocument
 from ..util.plurals import format_count, join_names
@@ -49,6 +50,8 @@ def print_verdict(document: VerdictDocument, folder: Path | None = None, notes: 
 
     layout, story = create_layout(), read_story(document, folder)
     notes = [*document.get("notes", ()), *notes]
+    if folder is not None and (failed_test := read_failed_test(folder)):
+        notes.append(f"{TEST_FAILED}, whatever the checks say: {failed_test.summary}")
     if is_screen_folded():
         print_lines(_fold_screen(document, story, layout, folder, notes))
         return

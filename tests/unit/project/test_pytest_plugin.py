@@ -76,7 +76,7 @@ def test_failed_campaign_test_links_its_report(sample_project: Path) -> None:
     # of the campaign that failed, and no other
     (report_path,) = re.findall(r"^report: (.*)$", result.stdout, re.MULTILINE)
     assert (sample_project / report_path).read_text().lower().startswith("<!doctype html>")
-    assert re.search(r"brownout: \S+-small-1 is valid", result.stdout)
+    assert re.search(r"brownout: \S+-small-1 passed Brownout's own checks", result.stdout)
     properties = {
         case.get("name"): [entry.get("value") for entry in case.iter("property")]
         for case in ElementTree.parse(sample_project / "junit.xml").iter("testcase")

@@ -174,9 +174,10 @@ class RunsOfTest:
 
     def _add_sections(self, report: pytest.TestReport) -> None:
         """Adds the evidence of each run, and puts the paths of their reports among the properties for JUnit."""
-        sections = {
-            result.folder: (f"is {result.verdict}", _format_failure_section(result)) for result in self._list_results()
-        }
+        sections = {}
+        for result in self._list_results():
+            title = "passed Brownout's own checks" if result.verdict == "valid" else f"is {result.verdict}"
+            sections[result.folder] = title, _format_failure_section(result)
         driver = self._driver
         if driver is not None and driver.folder is not None and (driver.handover.is_running or driver.is_judged):
             sections.setdefault(driver.folder, ("is saved", f"report: {driver.folder / REPORT}"))

@@ -115,8 +115,11 @@ def _draw_line(comparison: Mapping[str, Any], row: Row, scale: AxisScale, top: f
         return scale(min(MAX_RATIO, max(MIN_RATIO, find_ratio(change))))
 
     # A narrow page leaves out what has the class `id`. The values need the metric's name, and not that of its family.
-    label = Markup('<tspan class="id">{}: </tspan>{}, {}').format(
-        name_family(comparison, row), name_row_in_words(comparison, row), format_sides(row)
+    name = name_row_in_words(comparison, row)
+    aside = "".join(row["words"].partition(", ")[1:])
+    head, _aside, tail = name.partition(aside) if aside else (name, "", "")
+    label = Markup('<tspan class="id">{}: </tspan>{}<tspan class="id">{}</tspan>{}, {}').format(
+        name_family(comparison, row), head, aside, tail, format_sides(row)
     )
     parts = [svg.text(LEFT_GUTTER, top + 14, label, "name backed")]
     if not has_percentage(row):

@@ -50,7 +50,7 @@ def describe_further_round(faults: Sequence[Mapping[str, Any]]) -> str:
     ids = [fault["id"] for fault in faults if fault["is_further"]]
     if not ids:
         return ""
-    subject = f"{ids[0]} is" if len(ids) == 1 else f"{ids[0]} {'and' if len(ids) == 2 else 'to'} {ids[-1]} are"
+    subject = f"{ids[0]} is" if len(ids) == 1 else f"The faults from {ids[0]} on are"
     return (
         f"{subject} not the campaign's, and not counted among its faults. In this further round, Brownout repeats each"
         " kind of fault at the end, to see it healed both with busy clients, which shows the downtime, and with silent"

@@ -6,6 +6,7 @@ It needs only the verdict's table of faults, so the report of a long run has it 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from statistics import median
 from typing import Any
@@ -49,7 +50,7 @@ BAR_ROW_HEIGHT, BAR_HEIGHT = 36.0, 14.0  # a row has its numbers above its bar, 
 LAG_STYLES = {"store": "first", "log": "second"}
 LAG_NOTE = (
     "Each line is the age of the oldest update that the board lacks; the height of a lane is given at the top."
-    " Shaded: the end of the fault, on the boards that it hit."
+    " Time counts from the fault's end. Shaded: the boards that it hit."
 )
 LOWER_BOUND, UPPER_BOUND, UNCERTAIN = "at least", "at most", "uncertain"
 # The paths around a point whose time is not exact: two arrowheads, and a cross.
@@ -237,7 +238,9 @@ def draw_case(whole: AxisScale, row: FaultRow, case: Mapping[str, Any]) -> Marku
     peak_s = max([0.001, *(until_s - written_s for _, until_s, written_s in lags)])
     lane_height, top = 22.0, 28.0
     bottom = top + lane_height * len(case["lags_s"])
-    parts = [svg.time_axis(scale, top - 10, bottom)]
+    # Most recoveries are too short for the run's clock, so the axis counts from the fault's end, which the title names.
+    unit, unit_s = ("s", 1.0) if recovery_s >= 2 else ("ms", 0.001)
+    parts = [svg.vertical_grid(replace(scale, zero=released_s).convert(released_s, unit_s), top - 10, bottom, unit, 8)]
     parts.append(svg.text(LEFT_GUTTER - 10, top - 1, format_ms(1000 * peak_s), "tick", "end"))
 
     from_s = released_s

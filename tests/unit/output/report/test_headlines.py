@@ -53,7 +53,7 @@ def assert_counts_agree(page):
     assert {"".join(count).replace("one", "1") for count in counts} <= {str(len(sections) - len(further_ids))}
     explanation = re.search(r'id="further-round">(.*?)</p>', page)
     named_ids = re.findall(r"f\d+", read_text(explanation[1])) if explanation else []
-    assert named_ids == list(dict.fromkeys(further_ids[:1] + further_ids[-1:]))
+    assert named_ids == further_ids[:1] and further_ids == list(sections)[len(sections) - len(further_ids) :]
     return further_ids
 
 
