@@ -39,7 +39,8 @@ def choose_downtime_samples(candidates: Sequence[Sample]) -> list[Sample]:
 
     # If outages usually follow the heals under load, the quiet ones had them too, where nobody could see them.
     do_outages_follow = 0 < len(loaded) <= 2 * sum(sample.meets_heal for sample in loaded)
-    kept, doubtful = [], []
+    kept: list[Sample] = []
+    doubtful: list[Sample] = []
     for sample in own:
         if sample.row.get("is_quiet"):
             is_doubtful = sample.meets_heal or do_outages_follow
