@@ -71,6 +71,11 @@ def test_find_is_shrunk_and_told_and_passes_once_mended():
     assert [simulate(plan(one, rig, 7), rig).verdict for one in (found, mended)] == ["invalid", "valid"]
 
 
+def test_explore_takes_requests_for_no_protocol():
+    campaign = load_application("shop", {"fault": [CUT]})
+    assert try_seed(campaign, load_rig("sim"), 1).verdict == "valid"
+
+
 def test_explore_draws_the_place_of_a_cut_across_the_save(tmp_path):
     (tmp_path / "main.py").write_text(COUNTER)
     (tmp_path / "campaign.toml").write_text(

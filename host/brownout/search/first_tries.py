@@ -33,7 +33,7 @@ FIRST_LARGE_TURN = 5  # the turns before it keep to the campaign's own keys and 
 def try_first(campaign: Campaign, rig: Rig, seed: int) -> Find:
     turn = seed % PERIOD
     load_code_of(campaign)
-    if not (has_own_code(campaign) and rig.place.imports_firmware):
+    if campaign.under_test is not None or not (has_own_code(campaign) and rig.place.imports_firmware):
         return Find()
     campaign = replace(substitute_unsupported_faults(campaign, rig, []), chance={}, repeat=1)
     find = _run_quick_loop(campaign, rig, seed)

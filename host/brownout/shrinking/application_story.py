@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from itertools import takewhile
 from typing import Any, cast
 
 from ..config.campaign.planner import Plan
@@ -29,6 +30,7 @@ from ..util.plurals import join_names
 from ..util.value_changes import describe_value_changes
 
 TOLD_KINDS = (FindingKind.LOST, FindingKind.CONTRADICTION, FindingKind.STALE)  # other findings have their own proof
+STORES = "stores"  # the label of a save
 MAX_LINES = 36
 MAX_TEXT_LENGTH = 60
 PROMPT_NS = 250_000_000  # a message that is read so soon is told in one line, and so close a step may be related to it
@@ -46,7 +48,7 @@ class Topic(Enum):
 
 @dataclass(eq=False)
 class Line:
-    """readers: of a sent message, with the time of each. origin: the line of the message that is read late."""
+    """readers: of a sent message, each with its time unless it was late. origin: of a message that is read late."""
 
     topic: Topic
     board: str
@@ -54,7 +56,7 @@ class Line:
     text: str
     label: str
     payload: bytes = b""
-    readers: dict[str, int] = field(default_factory=dict)
+    readers: dict[str, int | None] = field(default_factory=dict)
     origin: Line | None = None
 
     @property
@@ -63,7 +65,7 @@ class Line:
 
     @property
     def prompt_readers(self) -> list[str]:
-        return sorted(board for board, at_ns in self.readers.items() if at_ns - self.at_ns <= PROMPT_NS)
+        return sorted(board for board, at_ns in self.readers.items() if at_ns is not None)
 
     @property
     def shape(self) -> str:
@@ -121,19 +123,25 @@ class ActionLog:
     def _on_action(self, action: BoardAction) -> None:
         board = action.board
         if action.kind is ActionKind.SENDS:
-            topic = f" on {_quote(action.topic)}" if action.topic else ""
-            self._add(Topic.SENT, board, f"sends {_quote(action.data)}{topic}", "sends", payload=action.data)
-            self._messages = [*self._messages[-KEPT_MESSAGES:], self.lines[-1]]
+            self._note_sending(action)
         elif action.kind is ActionKind.READS:
             self._note_reading(board, action.data)
         elif action.kind is ActionKind.WRITES_NVS:
-            self._add(Topic.CHANGE, board, "stores a value in NVS", "stores")
+            self._add(Topic.CHANGE, board, "stores a value in NVS", STORES)
         elif action.kind is ActionKind.WRITES_FLASH:
             changes = self._describe_file_changes(board)
-            self._add(Topic.CHANGE, board, f"writes to flash: {changes or 'no file has changed yet'}", "stores")
+            self._add(Topic.CHANGE, board, f"writes to flash: {changes or 'no file has changed yet'}", STORES)
         elif action.kind is ActionKind.LOSES_POWER:
             changes = self._describe_file_changes(board)
             self._add(Topic.POWER, board, "loses power" + (f" in a write: {changes}" if changes else ""), "power off")
+
+    def _note_sending(self, action: BoardAction) -> None:
+        """Copies for several boards make one line, since it is unknown which of them each has read."""
+        text = f"sends {_quote(action.data)}" + (f" on {_quote(action.topic)}" if action.topic else "")
+        recent = (line for line in self._messages if self._testbed.now_ns() - line.at_ns <= PROMPT_NS // 2)
+        if not any((line.board, line.text, line.payload) == (action.board, text, action.data) for line in recent):
+            self._add(Topic.SENT, action.board, text, "sends", payload=action.data)
+            self._messages = [*self._messages[-KEPT_MESSAGES:], self.lines[-1]]
 
     def _note_reading(self, board: str, data: bytes) -> None:
         """Equal messages cannot be told apart, so the latest stands for them."""
@@ -141,11 +149,18 @@ class ActionLog:
         for line in sorted(self._messages, key=lambda line: (len(line.payload), line.at_ns), reverse=True):
             if line.payload and line.board != board and line.payload in unmatched:
                 unmatched = unmatched.replace(line.payload, b"", 1)
-                line.readers.setdefault(board, self._testbed.now_ns())
-                if self._testbed.now_ns() - line.at_ns > PROMPT_NS:
+                is_late = self._is_late(line, board)
+                line.readers.setdefault(board, None if is_late else self._testbed.now_ns())
+                if is_late:
                     text = f"only now reads {_quote(line.payload)}"
                     self._add(Topic.READ_LATE, board, text, "reads", payload=line.payload, origin=line)
         self._unmatched[board] = unmatched if unmatched.endswith(data) else b""
+
+    def _is_late(self, message: Line, reader: str) -> bool:
+        """Also a quick message is late if its reader has saved since, as their order may be the bug."""
+        later = takewhile(lambda line: line is not message, reversed(self.lines))
+        has_changed = any(line.board == reader and line.label == STORES for line in later)
+        return has_changed or self._testbed.now_ns() - message.at_ns > PROMPT_NS
 
     def _describe_file_changes(self, board: str) -> str:
         old = new = self._files.get(board, {})
@@ -248,19 +263,21 @@ def _find_last_read(effect: Line, lines: Sequence[Line]) -> Line | None:
     def find_age_ns(line: Line) -> int:
         if line.topic is Topic.READ_LATE and line.board == effect.board:
             return effect.at_ns - line.at_ns
-        return effect.at_ns - line.readers[effect.board] if effect.board in line.prompt_readers else -1
+        read_ns = line.readers.get(effect.board)
+        return -1 if read_ns is None else effect.at_ns - read_ns
 
     recent = [line for line in reversed(lines) if 0 <= find_age_ns(line) <= PROMPT_NS // 2]
     return min(recent, key=find_age_ns, default=None)
 
 
 def _is_news(line: Line, lines: Sequence[Line], fault_times_ns: Sequence[int]) -> bool:
-    """Whether its board has not lately sent one like it to the same readers, from the first fault on."""
-    if line.topic is not Topic.SENT or line.at_ns < min(fault_times_ns, default=0):
+    """Whether its board has not lately sent or read such a message, from the first fault on."""
+    if not line.is_message or line.at_ns < min(fault_times_ns, default=0):
         return False
     since_ns = line.at_ns - 8 * PROMPT_NS
     recent = (other for other in lines if since_ns <= other.at_ns < line.at_ns and other.board == line.board)
-    return not any(other.shape == line.shape and other.readers.keys() == line.readers.keys() for other in recent)
+    alike = (other for other in recent if (other.topic, other.shape) == (line.topic, line.shape))
+    return not any(other.readers.keys() == line.readers.keys() for other in alike)
 
 
 def _to_step(line: Line, began_ns: int, read_shapes: set[str]) -> ToldStep:
