@@ -2,6 +2,10 @@
 
 import dataclasses
 import json
+import socket
+import subprocess
+from contextlib import closing
+from pathlib import Path
 from random import Random
 
 import pytest
@@ -11,10 +15,14 @@ from brownout.hardware.flashing.build import Firmware, build_firmware
 from brownout.hardware.flashing.flash import compare_projects, flash_boards, install_projects, restore_boards
 from brownout.hardware.flashing.project_record import AFTER_FOLDER, BEFORE_FOLDER, RECORD_FILE
 from brownout.hardware.flashing.session import FlashTarget
-from cli_runner import run_brownout
+from brownout.history.checkpoint import CHECKPOINT
+from brownout.history.runs import firmware_digests
+from cli_runner import BROWNOUT_ARGV, run_brownout
 from drawn_projects import as_project, draw_edit, draw_files
+from fake_boards import FakeSerialBoard, arduino_firmware
 from flash_helpers import MODEL, exec_on_board, make_flash_target
 from mpremote.transport import TransportError
+from mqtt_helpers import wait_until
 from owner_board import OWNER_FILES, OwnerBoard
 
 pytestmark = pytest.mark.system
@@ -181,3 +189,46 @@ def test_a_run_updates_only_what_flash_has_installed(board, tmp_path):
     assert_run_is_refused()
     brownout("flash", "--give-back", code=0)
     assert board.files == OWNER_FILES | {f"{AFTER_FOLDER}/state": b"", f"{AFTER_FOLDER}/main.py": b"# mine"}
+
+
+def write_local_rig(folder, port, keys):
+    rig = (
+        f'[rig]\nname = "desk"\nrung = "bench"\n[broker]\nhost = "127.0.0.1"\n[[board]]\nname = "b1"\nport = "{port}"\n'
+    )
+    (folder / "rig.toml").write_text(rig + keys)
+    (folder / "pump").mkdir()
+    (folder / "pump" / "main.py").write_text(MAIN)
+    (folder / "pump" / "table.csv").write_text("1,2")
+
+
+@pytest.mark.long
+def test_local_rig_gets_the_project_and_a_resume_refuses_an_edit(board, tmp_path):
+    board.load_files(OWNER_FILES)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+    write_local_rig(tmp_path, board.lab.serial_port("b1"), f'model = "virtual"\nmqtt_port = {port}\n')
+    (tmp_path / "pump.toml").write_text(CAMPAIGN.replace("duration_s = 1", "duration_s = 20"))
+    run_brownout("flash", "--campaign", "pump.toml", code=0, folder=tmp_path)
+    assert json.loads(board.files["settings.json"]) == {"name": "b1", "port": port}
+
+    words = ["run", "pump.toml", "--rig", "rig.toml", "--seed", "1", "--resume"]
+    with subprocess.Popen([*BROWNOUT_ARGV, *words], cwd=tmp_path, stderr=subprocess.DEVNULL) as host:
+        wait_until(lambda: [*tmp_path.glob(f"runs/*/**/{Path(CHECKPOINT).name}")], "the run can be resumed")
+        host.kill()
+    (tmp_path / "pump" / "table.csv").write_text("3,4")
+    assert "table.csv has changed" in run_brownout(*words, code=2, folder=tmp_path).stderr
+    (tmp_path / "pump" / "table.csv").write_text("1,2")
+    assert "resuming" in run_brownout(*words, folder=tmp_path).stderr
+    (manifest,) = tmp_path.glob("runs/*-pump-1/manifest.json")
+    assert json.loads(manifest.read_text())["finished"]
+
+
+@pytest.mark.long
+def test_board_with_other_firmware_is_tested_as_it_is(tmp_path):
+    with closing(FakeSerialBoard(tmp_path, 1, arduino_firmware)) as fake_board:
+        write_local_rig(tmp_path, fake_board.port, 'mesh = "serial"\n')
+        (tmp_path / "pump.toml").write_text(CAMPAIGN.replace("^pump", "^measured"))
+        result = run_brownout("run", "pump.toml", "--rig", "rig.toml", folder=tmp_path)
+    assert "b1: no MicroPython prompt" in result.stderr
+    (manifest,) = (json.loads(path.read_text()) for path in tmp_path.glob("runs/*Z-*/manifest.json"))
+    assert manifest["finished"] and not firmware_digests(manifest)

@@ -288,6 +288,8 @@ def _order_g(*numbers):
 # After a power cut in a move between folders, LittleFS hides the next file of the old folder, until any call that may
 # write completes the move. Removing a file that is not there is such a call.
 COMMAND_LOOP_CODE = r"""
+if not _posix:  # the owner's program may have changed the folder
+    os.chdir("/")
 try:
     os.remove("brownout_node.none")
 except OSError:

@@ -286,6 +286,8 @@ class ProjectKeeper:
             else:
                 self._board.move(name, f"{BEFORE_FOLDER}/{name}")
                 self.changes.kept[name] = f"{BEFORE_FOLDER}/{name}"
+        if names := self._list_top_level():
+            raise RigError(f"{names[0]} is still on the board after it was moved, so nothing was installed")
 
     def _write_record(self, record: Record) -> None:
         self._board.write({DRAFT_FILE: record.encode()})

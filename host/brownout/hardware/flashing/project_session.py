@@ -25,8 +25,6 @@ from .session import COMPUTER_PLATFORM, DamagedTransferError, FlashSession
 #     k FOLDER      make that folder
 PROJECT_CODE = r"""
 from binascii import unhexlify
-if "brownout_rom" in sys.modules:  # a virtual board has had no soft reset
-    os.chdir("/")
 def _unquote(word):
     parts = word.encode().split(b"%")
     return (parts[0] + b"".join([unhexlify(part[:2]) + part[2:] for part in parts[1:]])).decode()
@@ -38,7 +36,7 @@ def _answer(lines):
     _say("ok %s\n" % hexlify(digest.digest()[:3]).decode())
 def _entries(folder):
     try:
-        if not os.stat(folder)[0] & 0x4000:
+        if folder != "." and not os.stat(folder)[0] & 0x4000:  # FAT has no entry for its root
             return
     except OSError as error:
         if error.args[0] in (2, 20):  # it is not there
