@@ -45,12 +45,25 @@ def test_loss_of_data_is_found_in_the_simulator_confirmed_on_the_bench_and_mende
         return run_brownout(*words, code=code, folder=tmp_path)
 
     def run_on_bench(code):
-        brownout("run", "shop.toml", *RIG, "--seed", "1", "--set", "workload.further_round=false", code=code)
+        brownout(
+            "run", "shop.toml", *RIG, "--seed", "1", "--no-search", "--set", "workload.further_round=false", code=code
+        )
         return max((tmp_path / "runs").glob("*Z-shop-1"))
 
     write_shop(tmp_path)
     edit(tmp_path / "shop" / "main.py", STORES, FORGETS)
-    brownout("run", "shop.toml", "--rig", "sim", "--seed", "1", "--set", "workload.further_round=false", code=1)
+    brownout(
+        "run",
+        "shop.toml",
+        "--rig",
+        "sim",
+        "--seed",
+        "1",
+        "--no-search",
+        "--set",
+        "workload.further_round=false",
+        code=1,
+    )
     (simulated,) = (tmp_path / "runs").glob("*Z-shop-1")
 
     with NamespaceBench(tmp_path / "bench", {"east": BOARDS}) as bench:
@@ -59,7 +72,7 @@ def test_loss_of_data_is_found_in_the_simulator_confirmed_on_the_bench_and_mende
         brownout("flash", "--campaign", "shop.toml", *RIG)
         assert json.loads(read_board(bench, "b3")["settings.json"])["wifi_password"] == WIFI_PASSWORD
 
-        shrunk = run_brownout_json(tmp_path, "shrink", str(simulated), *RIG, "--verify", "3", "--time-limit", "60s")
+        shrunk = run_brownout_json(tmp_path, "shrink", str(simulated), *RIG, "--verify", "3")
         assert shrunk["verified"]["violated"] == 3, shrunk
         failed = run_on_bench(code=1)
 
@@ -68,7 +81,7 @@ def test_loss_of_data_is_found_in_the_simulator_confirmed_on_the_bench_and_mende
         assert json.loads((passed / "manifest.json").read_text())["program_on_boards"] == dict.fromkeys(
             BOARDS, "updated"
         )
-        brownout("run", "minimal.toml", *RIG, "--seed", "1", "--set", "campaign.repeat=1")
+        brownout("run", "minimal.toml", *RIG, "--seed", "1", "--no-search", "--set", "campaign.repeat=1")
         assert "other main.py" in " ".join(brownout("compare", str(failed), str(passed), code=None).stdout.split())
 
         brownout("flash", "--give-back", *RIG)

@@ -26,7 +26,12 @@ from mqtt_helpers import wait_until
 from owner_board import OWNER_FILES, OwnerBoard
 
 pytestmark = pytest.mark.system
-PROJECT = {"main.py": b"import pump\n", "pump.py": b"import os\nos.chdir('lib')\n", "config.json": b"{}", "lib/a/b.py": b""}
+PROJECT = {
+    "main.py": b"import pump\n",
+    "pump.py": b"import os\nos.chdir('lib')\n",
+    "config.json": b"{}",
+    "lib/a/b.py": b"",
+}
 CAMPAIGN = """
 campaign = { name = "pump", duration_s = 1, boards = 1 }
 [under_test]

@@ -49,7 +49,7 @@ from .record_shrinker import RecordShrinker
 from .reproduce.aim import SAMPLE_SIZE, aim_at_rig
 from .reproduce.by_steps import shrink_to_steps
 from .reproduce.on_rig import RigOracle, RigShrinker, iter_scripts
-from .reproduce.own_firmware import aim_outages_at_rig
+from .reproduce.own_firmware import aim_outages_at_rig, with_fresh_files
 from .reproduce.real_restarts import rests_on_trial_boots, show_by_real_restarts
 from .shrinker import CampaignShrinker as CampaignShrinker
 from .shrinker import campaign_size as campaign_size
@@ -338,6 +338,7 @@ def _aim_result(
         aim = aim_at_rig(result.campaign, oracle, target, progress)
     else:
         progress("trying it with the rig's times", campaign_size(result.campaign))
+        result = replace(result, campaign=with_fresh_files(result.campaign, target))
         aim = aim_outages_at_rig(result.campaign, oracle, target)
     ended = "time limit" if aim.is_cut_short else result.ended
     result = replace(result, rig=target.name, needs=aim.needs, ended=ended)

@@ -46,6 +46,7 @@ class BoardWithFiles(FakeMicroPython):
             ilistdir=inside(lambda path: [(entry.name, 0x4000 * entry.is_dir()) for entry in path.iterdir()]),
             rename=inside(lambda old, new: old.rename(folder / new)),
             getcwd=str,
+            chdir=str,
             **{name: inside(getattr(os, name)) for name in ("stat", "statvfs", "mkdir", "remove", "rmdir")},
         )
         port = SimpleNamespace(flash_region=str, release=str)

@@ -20,11 +20,16 @@ from .rig_times import model_rig
 SLOWNESSES = (1.0, 0.0, 0.5, 0.75, 0.25)  # each try lies this far between the rig's least and its most
 
 
-def aim_outages_at_rig(campaign: Campaign, oracle: FailureOracle, rig: Rig) -> Aim:
+def with_fresh_files(campaign: Campaign, rig: Rig) -> Campaign:
+    """The simulator's boards begin without data, and what a failure has damaged must not decide the next run."""
     assert campaign.under_test is not None
-    # The simulator's boards begin without data, and what a failure has damaged must not decide the next run.
-    under_test = replace(campaign.under_test, fresh_files=not rig.place.creates_boards)
-    model, free = model_rig(rig), replace(campaign, chance={}, sim={}, under_test=under_test)
+    if rig.place.creates_boards or campaign.under_test.starts_without_data:
+        return campaign
+    return replace(campaign, under_test=replace(campaign.under_test, fresh_files=True))
+
+
+def aim_outages_at_rig(campaign: Campaign, oracle: FailureOracle, rig: Rig) -> Aim:
+    model, free = model_rig(rig), replace(campaign, chance={}, sim={})
     waiting = _wait_for_boots(free)
     best = Aim(None, 0.0, EXACT_TIMING)
     for candidate in [free] if waiting == free else [waiting, free]:
