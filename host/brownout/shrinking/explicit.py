@@ -121,6 +121,7 @@ def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread
     operations = to_planned_operations(requests, started_ns, until_s, spread_clients, model)
     voter_count = sum(board.weight > 0 for board in run_plan.boards)
     has_custom_code = not run_plan.subject.runs_in_this_process or set(run_plan.sources) - {run_plan.checker}
+    has_seed_setting = has_custom_code and run_plan.under_test is None  # an application's campaign has no [timing]
     no_load: dict[str, Any] = {"operations_per_s": 0.0, "rumours_per_s": 0.0}
     return Campaign(
         name=f"shrunk-{run_plan.campaign.removeprefix('shrunk-')}"[:MAX_NAME_LENGTH],
@@ -130,7 +131,7 @@ def _list_steps(run: FailedRun, run_plan: Plan, include_after_heal: bool, spread
         voters=voter_count,
         learners=len(run_plan.boards) - voter_count,
         serial_only=sum(board.mesh == "serial" for board in run_plan.boards),
-        timing={**({"seed": run_plan.seed} if has_custom_code else {}), **run_plan.timing},
+        timing={**({"seed": run_plan.seed} if has_seed_setting else {}), **run_plan.timing},
         workload=replace(
             WorkloadPlan(),
             operation_timeout_s=float(run_plan.workload["operation_timeout_s"]),
