@@ -152,14 +152,15 @@ class CampaignProjects:
                 f" tls = false in each of these [[board]] tables of {rig.source}, and run: brownout rig setup --install"
             )
 
-    def _warn_of_other_broker(self, names: Sequence[str]) -> None:
+    def _warn_of_missing_settings(self, names: Sequence[str]) -> None:
+        """The simulator leads every address to its broker, and takes any login."""
+        keys = ("host", "password") if isinstance(self._open_rig.lab, BenchLab) else ("host",)
         for name in sorted(list_broker_users(self._under_test, names)):
-            host, texts = self._connections[name].host, self._templates[name].values()
-            if "host" not in list_used_names(texts) and not (
-                self._roles[name].mentions(host) or host in "".join(texts)
-            ):
+            project, values = self._projects[name], self._connections[name].values
+            contents = b"".join(project.files.values())
+            if not project.lacking and (missing := [key for key in keys if values[key].encode() not in contents]):
                 advice = "give it {host}, {port}, {user} and {password} by `files` in [under_test]"
-                self._progress(f"warning: nothing tells the project that its broker is {host}; {advice}", 1, 1)
+                self._progress(f"warning: the project lacks the broker's {' and '.join(missing)}; {advice}", 1, 1)
                 return
 
     # `brownout flash`.
@@ -169,7 +170,7 @@ class CampaignProjects:
         for name in names:
             self._roles[name].require_installable()
         self._require_connections(names)
-        self._warn_of_other_broker(names)
+        self._warn_of_missing_settings(names)
         results = self._open_rig.install_projects(self._build_targets(names), self._projects, progress=self._progress)
         self._report_changed_files({result.board: result.left_changed for result in results})
         return results

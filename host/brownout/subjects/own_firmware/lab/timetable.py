@@ -31,6 +31,7 @@ class TimetableInjector(RecoveryAwareInjector):
     """Set `giver` before it starts, if the campaign has inputs. workload: None without clients."""
 
     giver: InputGiver
+    late_ns = 0  # all steps come so much later
     is_any_returning: Callable[[], bool] = staticmethod(lambda: False)
 
     def __init__(
@@ -109,7 +110,7 @@ class TimetableInjector(RecoveryAwareInjector):
 
     def _wait_until_time(self, at_s: float, offset_ns: int) -> bool:
         """Returns false if no more steps are to come."""
-        remaining_ns = self.start_ns + round(1000 * at_s) * 1_000_000 + offset_ns - self.testbed.now_ns()
+        remaining_ns = self.start_ns + self.late_ns + round(1000 * at_s) * 1_000_000 + offset_ns - self.testbed.now_ns()
         return not self.no_new_faults.wait(max(0.0, (remaining_ns - 0.5) / 1e9))  # a simulated wait rounds up
 
     # What an outage test would wait for.

@@ -117,9 +117,6 @@ class RealProject:
         constants = (node for node in nodes if isinstance(node, ast.Constant) and node not in executed)
         return {node.value for node in constants if isinstance(node.value, str)}
 
-    def mentions(self, text: str) -> bool:
-        return any(text.encode() in data for data in self.files.values())
-
     def can_speak_tls(self, templates: Mapping[str, str]) -> bool:
         """It errs towards yes."""
         texts = list(templates.values())

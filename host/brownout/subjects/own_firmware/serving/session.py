@@ -124,6 +124,16 @@ class ServingSession(OutageSession, ClientsOnlySession):
         injector.is_any_returning = self._returns.is_any_returning
         if not self.plan.is_driven:
             self._prepare_measuring(injector, self.workload)
+        if isinstance(injector, TimetableInjector) and not self.rig.place.imports_firmware and self.resumption is None:
+            self._wait_for_opening(injector)
+
+    def _wait_for_opening(self, injector: TimetableInjector) -> None:
+        """A timetable counts on it being over at once. But real boards may show their health before they serve."""
+        deadline_ns = self.testbed.now_ns() + self.testbed.under_test.back_within_s * 1e9
+        injector.campaign_clock.set_paused(paused=True)
+        self._wait_while(lambda: not self.is_opening_over and self.testbed.now_ns() < deadline_ns)
+        injector.campaign_clock.set_paused(paused=False)
+        injector.late_ns = injector.campaign_clock.paused_ns
 
     def watch_agreement(self) -> ApplicationAgreement:
         states = self._agreement if self.testbed.under_test.state else None
