@@ -54,7 +54,9 @@ def run(names):
     for name in ("socket", "tls", "_thread", "esp32"):
         sys.modules.pop(name, None)
     sys.modules["network"] = Network
-    from . import timers
+    from . import polling, timers
+
+    sys.modules["select"] = sys.modules["uselect"] = polling
 
     def has_work():
         return timers._watchdog[0] or timers.are_running()
