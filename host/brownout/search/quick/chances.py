@@ -61,6 +61,7 @@ LOSS_OF_THAT_KIND        = 0.8
 ONE_KIND_IS_DOUBLED      = 0.5
 KIND_BY_FREQUENCY        = 0.5   # otherwise each kind is as likely as any other
 KIND_SAMPLE              = 0.5   # of the latest messages, then
+STALE_ANSWERS            = (0, 0, 0, 0.3)  # an older message of the same kind arrives just before
 ECHO_OF_ONE_KIND         = 0.5
 ECHO_OF_THE_LATEST       = 0.3
 ECHO_LENGTHS             = (1, 4, 16, 48)
@@ -70,6 +71,15 @@ OUTAGE                   = 0.02
 OUTAGE_PARTS_ALL         = 0.5
 OUTAGE_REQUESTS          = (0, 1, 3)  # for each board
 OUTAGE_LENGTHS           = (0.2, 1)  # from, to; as shares of the longest
+
+# Relays; see relay.py.
+RELAY_STEPS_SHARE        = 0.3   # of all steps, times the share of the requests that boards take on at once
+RELAY_TURNS              = (8, 16)
+TURN_WITHOUT_LAST_BOARD  = 0.6   # the quorum lacks the board that has acted last
+LASTING_STEPS_IN_TURN    = (1, 1, 2, 3, 3, 4, 0, 0, 0)  # then it ends; with 0, at the first event
+TURN_TIMEOUTS            = 3     # at most
+RESTART_AFTER_TURN       = 0.5
+STALE_ANSWERS_IN_RELAY   = (0.3, 0.7)
 
 # Large states; see large.py.
 LARGE_STEPS_SHARE        = 0.25  # of all steps, at most

@@ -16,6 +16,7 @@ MAX_QUEUE = 2000  # a longer one is a storm
 MAX_HELD = 60
 MAX_HELD_WITHOUT_COPIES = 2  # a protocol that cannot tell copies apart cannot tell how old a whole burst is, either
 MAX_DOUBLES = 20  # in one rollout; the answers to doubles are doubled again, which could make a storm
+MAX_TWIN_AGE = 40  # messages
 STORM = "storm"
 HEADER_FIELDS = 6
 WHOLE_PAST = 300  # messages
@@ -40,6 +41,7 @@ class Links:
     def calm_down(self) -> None:
         self._loss, self._lost_kind, self._is_shuffled, self._max_held = 0.0, 0, False, 0
         self._doubled_kind = self._doubling_board = self._double_count = 0
+        self._stale_share = 0.0
 
     def draw_noise(self) -> None:
         draw, choose = self._random.random, self._random.choice
@@ -56,6 +58,10 @@ class Links:
             self._lost_kind = choose(kinds) * (draw() < chances.ONE_KIND_IS_LOST)
         if "duplicate" in self.allowed and draw() < chances.ONE_KIND_IS_DOUBLED:
             self._doubled_kind, self._double_count = choose(kinds), MAX_DOUBLES
+        self.draw_stale_answers(chances.STALE_ANSWERS)
+
+    def draw_stale_answers(self, shares: Sequence[float]) -> None:
+        self._stale_share = self.may_echo * self._random.choice(shares)
 
     def double_next_messages(self, board: int) -> None:
         if "duplicate" in self.allowed:
@@ -84,12 +90,22 @@ class Links:
                 if len(self.held) < self._max_held:
                     self.held += (letter,)
                 continue
+            if self._stale_share and draw() < self._stale_share:
+                self._deliver_older_twin(letter)
             deliver(letter)
             if self._double_count and (letter[1] == self._doubling_board or letter[2] == self._doubled_kind):
                 self._double_count -= 1
                 deliver(letter)
         self._check_backlog()
         return False
+
+    def _deliver_older_twin(self, letter: Letter) -> None:
+        """A board that is about to get this message probably waits for its kind, and may take an old one for it."""
+        _sender, board, kind, _data, _sent_ms = letter
+        queue, content = self._cluster.queue, read_content(letter)
+        alike = (old for old in self._cluster.past[board][-MAX_TWIN_AGE:] if old[2] == kind)
+        if twins := [old for old in alike if read_content(old) != content and old not in queue]:
+            self._cluster.deliver(self._random.choice(twins))
 
     def _check_backlog(self) -> None:
         queue = self._cluster.queue

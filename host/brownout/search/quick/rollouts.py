@@ -19,6 +19,7 @@ from .large import LargeStates
 from .links import WHOLE_PAST, Links
 from .moments import Moment, Moments
 from .relations import Relations
+from .relay import Relay
 from .rules import QuickRules
 
 MAX_OUTAGE_MS = 8000
@@ -44,6 +45,7 @@ class Rollouts:
         self.ending = Ending(cluster, self._links, self.rules, random)
         self.moments = Moments(cluster, self._links, self.relations, random)
         self.large = LargeStates(cluster, self._links, self.moments, random)
+        self._relay = Relay(cluster, self._links, self.moments, random, self._request)
         self.large_from_step = math.inf  # no state is made large before the cluster has taken so many steps
         self._large_step_count = 0
         self._step_counts = Counter[int]()  # by the number of boards
@@ -60,11 +62,19 @@ class Rollouts:
     def roll_out(self) -> None:
         """Raises SuspicionError or BadLuckError."""
         first_step = self.cluster.executed_call_count
+        is_relay = bool(self._mix) and not self._next_moments and self._relay.is_due
         try:
-            self._roll_out()
+            self.cluster.on_step = self._cued = None
+            if is_relay:
+                self._run_relay()
+            else:
+                self._run_attack()
+            self._run_ending()
         finally:
             step_count = self.cluster.executed_call_count - first_step
             self._step_counts[len(self.cluster.boards)] += step_count
+            if is_relay:
+                self._relay.step_count += step_count
             if self.moments.scale.key_count:
                 self._large_step_count += step_count
 
@@ -73,9 +83,15 @@ class Rollouts:
         step_count = self.cluster.executed_call_count - self.large_from_step
         return self._large_step_count < chances.LARGE_STEPS_SHARE * step_count
 
-    def _roll_out(self) -> None:
+    def _run_relay(self) -> None:
+        self._begin_afresh()
+        self._draw_tactics()
+        self._cue_bits = 0
+        self.cluster.on_step = self._on_step
+        self._focus = self._relay.run(self._timeout_ms, may_restart=self._may_restart)
+
+    def _run_attack(self) -> None:
         cluster, random = self.cluster, self._random
-        cluster.on_step = self._cued = None
         moment = self._begin()
         self._draw_tactics()
         cluster.on_step = self._on_step
@@ -91,7 +107,9 @@ class Rollouts:
             self._make_outage()
         self._attack(duration_ms)
 
-        # The ending then shows what these boards have lost.
+    def _run_ending(self) -> None:
+        """Some boards may restart first. The ending then shows what they have lost."""
+        cluster, random = self.cluster, self._random
         self._cue_bits = 0
         restart_chance = chances.RESTARTS_AT_END_DAMAGED if self.moments.has_seen_damage else chances.RESTARTS_AT_END
         if self._may_restart and random.random() < restart_chance:
@@ -101,23 +119,30 @@ class Rollouts:
         boards = self._rank_boards()
         self.ending.run(boards, chances.BARE_QUORUM_DAMAGED if any(self.relations.damage) else chances.BARE_QUORUM)
 
+    def _choose_board_count(self) -> int:
+        """Each size of cluster gets as many steps. More boards have more rare moments, and would else get nearly all."""
+        return min((setting.campaign.boards for setting in self._settings), key=self._step_counts.__getitem__)
+
     def _begin(self) -> Moment | None:
-        # Each size of cluster gets as many steps. More boards have more rare moments, and would else get nearly all.
-        board_count = min((setting.campaign.boards for setting in self._settings), key=self._step_counts.__getitem__)
-        settings = [setting for setting in self._settings if setting.campaign.boards == board_count]
         if not self._next_moments and self._random.random() > chances.FRESH_CLUSTER:
-            self._next_moments = [self._pick_affordable_moment(board_count)] * chances.ROLLOUTS_PER_MOMENT
+            self._next_moments = [self._pick_affordable_moment()] * chances.ROLLOUTS_PER_MOMENT
         moment = self._next_moments.pop() if self._next_moments else None
         if moment is None:
-            self.moments.begin_afresh(self._random.choice(settings))
+            self._begin_afresh()
         else:
             self.moments.begin_at(moment)
-        self._focus = 1 if moment is None else moment.focus
+            self._focus = moment.focus
         return moment
 
-    def _pick_affordable_moment(self, board_count: int) -> Moment | None:
+    def _begin_afresh(self) -> None:
+        board_count = self._choose_board_count()
+        settings = [setting for setting in self._settings if setting.campaign.boards == board_count]
+        self.moments.begin_afresh(self._random.choice(settings))
+        self._focus = 1
+
+    def _pick_affordable_moment(self) -> Moment | None:
         for _try in range(MAX_PICKS):
-            moment = self.moments.pick(board_count)
+            moment = self.moments.pick(self._choose_board_count())
             if moment is None or not moment.scale.key_count or self._can_afford_large_state:
                 return moment
         return None
@@ -175,6 +200,8 @@ class Rollouts:
 
     def _on_step(self, board: int, path: int, effects: int) -> None:
         hit_count = self.moments.note_step(board, path, effects)
+        if effects & LASTING:
+            self._relay.note_lasting_step(board)
         if new_effects := effects & ~self._known_effects:
             self._effect_counts |= {bit: 1.0 for bit in self.cluster.bits.values() if bit & new_effects}
             self._known_effects |= effects
