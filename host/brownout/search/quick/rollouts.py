@@ -120,7 +120,7 @@ class Rollouts:
         self.ending.run(boards, chances.BARE_QUORUM_DAMAGED if any(self.relations.damage) else chances.BARE_QUORUM)
 
     def _choose_board_count(self) -> int:
-        """Each size of cluster gets as many steps. More boards have more rare moments, and would else get nearly all."""
+        """Each size of cluster gets as many steps. A large one has more rare moments, and would get nearly all."""
         return min((setting.campaign.boards for setting in self._settings), key=self._step_counts.__getitem__)
 
     def _begin(self) -> Moment | None:
