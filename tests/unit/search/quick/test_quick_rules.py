@@ -87,13 +87,21 @@ def check(run):
 SLOW_RETRY = ("        if self.node.now_ms % 200 < 50:\n", "        if self.node.random('retry').below(32) == 0:\n")
 
 
-@pytest.mark.parametrize(("further_tries", "is_suspected"), [(endings.FURTHER_TRIES, False), (0, True)])
-def test_stall_counts_only_if_it_recurs_with_other_random_numbers(tmp_path, monkeypatch, further_tries, is_suspected):
+@pytest.mark.repeats(keep=1)
+@pytest.mark.parametrize("seed", [1, 2, 3, 4])
+def test_stall_counts_only_if_it_recurs_with_other_random_numbers(tmp_path, monkeypatch, seed):
     """Boards ask again at random, and now and then miss their deadline by chance."""
-    monkeypatch.setattr(endings, "FURTHER_TRIES", further_tries)
-    search = QuickSearch(write_desk(tmp_path, "", ("next",), SLOW_RETRY, check=EVENTUALLY), SIM_RIG, 2)
+    campaign = write_desk(tmp_path, "", ("next",), SLOW_RETRY, check=EVENTUALLY)
+    with monkeypatch.context() as patch:
+        patch.setattr(endings, "FURTHER_TRIES", 0)
+        hasty = QuickSearch(campaign, SIM_RIG, seed)
+        with hasty.running():
+            assert any(hasty.find_suspect() for _rollout in range(1000))
+
+    # The same seed makes the same rollouts, up to that stall.
+    search = QuickSearch(campaign, SIM_RIG, seed)
     with search.running():
-        assert any(search.find_suspect() for _rollout in range(100)) == is_suspected
+        assert not any(search.find_suspect() for _rollout in range(hasty.rollouts.moments.rollout_count))
 
 
 @pytest.mark.parametrize("excluded", ["reset", "duplicate", "hold", "drop", "split"])
