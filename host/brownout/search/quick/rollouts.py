@@ -120,8 +120,9 @@ class Rollouts:
         self.ending.run(boards, chances.BARE_QUORUM_DAMAGED if any(self.relations.damage) else chances.BARE_QUORUM)
 
     def _choose_board_count(self) -> int:
-        """Each size of cluster gets as many steps. A large one has more rare moments, and would get nearly all."""
-        return min((setting.campaign.boards for setting in self._settings), key=self._step_counts.__getitem__)
+        """Each size of cluster gets as many steps per board. The larger has more rare moments, and would get all."""
+        board_counts = (setting.campaign.boards for setting in self._settings)
+        return min(board_counts, key=lambda count: self._step_counts[count] / count)
 
     def _begin(self) -> Moment | None:
         if not self._next_moments and self._random.random() > chances.FRESH_CLUSTER:

@@ -30,11 +30,11 @@ def test_relays_raise_no_suspicion_of_sound_paxos(tmp_path, only_relays):
             assert search.find_suspect() is None
 
 
-def test_each_size_of_cluster_gets_about_as_many_steps(tmp_path):
+def test_each_size_of_cluster_gets_about_as_many_steps_per_board(tmp_path):
     search, step_counts = QuickSearch(write_published(tmp_path, "raft"), SIM_RIG, 1), Counter()
     with search.running():
         while (first_step := search.cluster.executed_call_count) < 30_000:
             search.find_suspect()
             step_counts[len(search.cluster.boards)] += search.cluster.executed_call_count - first_step
-    smaller_count, larger_count = sorted(step_counts.values())
+    smaller_count, larger_count = sorted(step_count / size for size, step_count in step_counts.items())
     assert smaller_count > 0.7 * larger_count
