@@ -30,7 +30,8 @@ SETTINGS = {
     "under_test": "works every_s back_within_s attempts_per_s saving starts restarts program files certificate key"
     " values requests micropython heap_kib own_networks calls_every_s"
     " writes_within_s search_s library board backoff_s stop_after_misses notice_within_s by_kind labs only"
-    " not_applicable needs boards web_answer suggested_topics secrets optional_subscriptions",
+    " not_applicable needs boards web_answer suggested_topics secrets optional_subscriptions"
+    " on_time fresh_files skip_virtual",
     "under_test.state": "line topic payload expression boards tolerance counts_per_s majority",
 }
 

@@ -59,7 +59,7 @@ def explain_virtual_keys(under_test: UnderTest) -> dict[str, str]:
     if under_test.web_answer:
         reasons["web_answer"] = "only virtual MicroPython boards have a stub for their web server; remove `web_answer`"
     if any(under_test.calls_every_s.values()):
-        reasons["calls_every_s"] = "only the requests of virtual MicroPython boards can be counted"
+        reasons["calls_every_s"] = "only virtual MicroPython boards can count requests; remove `calls_every_s`"
     return reasons
 
 
