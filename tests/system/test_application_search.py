@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import json
 from dataclasses import replace
 
 import pytest
-from brownout import load_rig, plan, read_campaign, simulate
+from brownout import load_rig, plan, read_campaign, run, simulate
+from brownout.history.causes import CAUSES_FILE
 from brownout.search.adversary.applications.attack import ApplicationAttack
 from brownout.search.application_search import search_application
 from brownout.search.one_seed import try_seed
+from brownout.search.search_memory import locate_memory
 from brownout.search.searched_run import is_search_due
-from brownout.shrinking.application_story import tell_actions
 from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, PROOF_FILE, list_application_bugs, write_protocol
 from cli_runner import run_brownout
 from drawn_applications import load_application
@@ -57,14 +59,16 @@ def test_record_of_an_attack_is_the_same_run_and_accuses_no_sound_application(na
 
 
 @pytest.mark.long
-def test_find_is_shrunk_and_told_and_passes_once_mended():
+def test_find_is_shrunk_and_told_and_passes_once_mended(tmp_path):
     rig, flawed = load_rig("sim"), load_application("tally", {"fault": [CUT]}, under_test__values__flawed=True)
     found = search_application(flawed, rig, lambda *_progress: None).counterexample.campaign
     assert len(found.faults) <= 2
 
-    story = " | ".join(step["action"] for step in tell_actions(plan(found, rig, 7), rig, until_s=60))
-    places = [story.index("is asked"), story.index("answers"), *map(story.rindex, ("loses power", "boots"))]
+    causes = json.loads((run(found, rig, 7, tmp_path).folder / CAUSES_FILE).read_text())
+    story = " | ".join(step["action"] for step in causes["actions"])
+    places = [story.index('"do": "add"'), *map(story.rindex, ("loses power", "boots", "answers read"))]
     assert places == sorted(places)
+    assert story.count("answers read") <= 2, "the final reads are repeated until their deadline, but told once"
 
     sound = load_application("tally", {"fault": [CUT]}).under_test
     mended = replace(found, under_test=replace(found.under_test, files=sound.files, values=sound.values))
@@ -104,3 +108,12 @@ def test_each_mistake_of_the_benchmark_has_a_proof(tmp_path, name):
         write_protocol(BUGS[name], folder, is_planted=is_planted)
         verdicts.append(simulate(plan(read_campaign(folder / PROOF_FILE), rig, 1), rig).verdict)
     assert verdicts == ["invalid", "valid"]
+
+
+def test_remembered_pass_is_forgotten_when_the_project_changes(tmp_path):
+    write_protocol(BUGS["loan-forgotten-at-boot"], tmp_path)
+    campaign, code = read_campaign(tmp_path / CAMPAIGN_FILE), tmp_path / "heater" / "main.py"
+    memory = locate_memory(campaign)
+    assert locate_memory(campaign) == memory
+    code.write_text(code.read_text() + "\n")
+    assert locate_memory(campaign) != memory

@@ -419,7 +419,7 @@ def _describe_failure_rates(result: ShrinkResult, rig: str, verified: Verificati
     if result.campaign.repeat > 1:
         yield f"one pass proves no fix, so `run` repeats it up to {result.campaign.repeat} times"
     if result.rate_on_model is not None:
-        yield f"in {100 * result.rate_on_model:.0f}% of those with the times of {rig}"
+        yield f"and in {100 * result.rate_on_model:.0f}% of simulated runs that are as slow as {rig}"
     if result.needs:
         yield f"it is not reliable on {rig}, since it needs {result.needs}"
     elif result.campaign.chance:

@@ -35,7 +35,8 @@ def find_what_rig_lacks(campaign: Campaign, rig: Rig) -> tuple[list[str], tuple[
         lacks.append(f"the {inflect(len(kinds), 'fault')} {', '.join(kinds)}")
     if fitted.sites is not None and not rig.place.creates_boards:
         lacks.append("a broker for each site")
-    lacks += subject.list_missing_software(rig)
+    if fitted.under_test is not None and fitted.under_test.program and not rig.place.creates_boards:
+        lacks.append("its firmware on the boards (`brownout flash --campaign` installs it)")
     if lacks:
         return lacks, notes
     try:

@@ -7,6 +7,9 @@ from pathlib import Path
 from typing import Protocol
 
 from ..checkers.analysis.run.run import Run
+from ..config.campaign.planner import Plan
+from ..config.rig.file import Rig
+from ..history.causes import ToldStep
 from ..history.stored_plan import StoredPlan
 from ..history.verdict import CheckDocument, VerdictDocument
 from ..subject_table import SubjectPart
@@ -43,4 +46,8 @@ class ReportPart(SubjectPart):
 
     def create_live_section(self, plan: StoredPlan) -> LiveSection | None:
         """None: the live page shows votes and figures."""
+        return None
+
+    def tell_actions(self, plan: Plan, rig: Rig, check: Mapping[str, object], until_s: float) -> list[ToldStep] | None:
+        """What its boards did until that time, for the story of a failed check. None if it has no way to tell."""
         return None

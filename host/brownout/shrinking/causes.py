@@ -19,6 +19,7 @@ from ..history.gc_tuning import raise_gc_threshold
 from ..history.types import DEGRADATION_CHECK, Check, History, Verdict
 from ..history.verdict import VerdictDocument
 from ..labs.simulated.network import NetworkNoise
+from ..output.report_part import ReportPart
 from ..protocols.user_code import discard_prints, user_code_location
 from .endings import Draft, iter_drafts
 from .last_inputs import list_last_inputs
@@ -78,17 +79,16 @@ def find_causes(
 
 
 def _find_actions(plan: Plan, rig: Rig, check: Mapping[str, Any]) -> Causes | None:
-    from .application_story import can_tell_actions, tell_actions
-
-    if not can_tell_actions(plan, rig, check):
-        return None
     causes = _make_empty_causes(check)
-    times_s = map(evidence_time_s, check["first"].get("proof", ()))
+    until_s = max([causes["at_s"], *map(evidence_time_s, check["first"].get("proof", ()))])
     try:
         with discard_prints():
-            causes["actions"] = tell_actions(plan, rig, max([causes["at_s"], *times_s]))
+            actions = ReportPart.of(plan.subject).tell_actions(plan, rig, check, until_s)
     except (RigError, UsageError):
         return None
+    if actions is None:
+        return None
+    causes["actions"] = actions
     return causes
 
 

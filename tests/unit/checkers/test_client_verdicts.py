@@ -10,7 +10,7 @@ from brownout.checkers.analysis.run.run import Run
 from brownout.execution.load.requests import FINAL_READ_RETRY_S
 from brownout.history.examination import whole_history
 from brownout.history.folder import load_history
-from brownout.history.types import CLOSING, WITNESS
+from brownout.history.types import CLOSING, WITNESS, FaultStage
 from brownout.verdicts import check_history
 from sim_runner import SIM_RIG, find_check, parse_campaign_text, parse_schedule, run_on_sim
 
@@ -89,7 +89,11 @@ def test_breaker_without_membership_gets_a_warning() -> None:
 def test_breaker_has_to_open_when_the_others_lose_power() -> None:
     fault = "[[fault]]; kind = 'cut'; select = ['b2', 'b3']; at_s = 1; for_s = 8"
     run = run_on_sim(parse_campaign_text(campaign_text("membership vote breaker", 10, SLOW + fault)))
-    assert run.verdict == "valid" and find_check(run, "breaker")["metrics"]["outages_to_notice"] == 1
+    # The further round may repeat the fault at its full length.
+    began_ns = {record.id: record.at_ns for record in run.history.faults if record.stage is FaultStage.APPLIED}
+    heals = (record for record in run.history.faults if record.stage is FaultStage.HEALED)
+    long_count = len({record.id for record in heals if record.at_ns - began_ns[record.id] > 7e9})
+    assert run.verdict == "valid" and find_check(run, "breaker")["metrics"]["outages_to_notice"] == long_count > 0
 
 
 @pytest.mark.rest

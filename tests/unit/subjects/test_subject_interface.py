@@ -48,6 +48,8 @@ def test_only_commands_and_runner_import_a_subject():
         package = f"brownout.subjects.{folder}"
         modules = {package, *graph.find_descendants(package)}
         importers = set().union(*map(graph.find_modules_that_directly_import, modules)) - modules
+        # This adversary is made for one subject. It needs the search, which lies above all subjects.
+        importers = {module for module in importers if not module.startswith("brownout.search.adversary.applications.")}
         assert {module for module in importers if module.split(".")[1] not in ("cli", "driving", "runner")} == set()
 
 

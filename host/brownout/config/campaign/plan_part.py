@@ -27,10 +27,6 @@ class PlanPart(SubjectPart):
     def require_rig(self, campaign: Campaign, rig: Rig) -> None:
         """Raises UsageError if this kind of rig cannot run the campaign at all. Must not contact the rig."""
 
-    def list_missing_software(self, rig: Rig) -> list[str]:
-        """What a bundled campaign would need on this rig's boards, for lists of the campaigns that a rig can run."""
-        return []
-
     def without_impossible_parts(self, campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
         """Leaves out what the rig cannot do and the campaign can do without, and says so in `notes`."""
         return campaign

@@ -54,7 +54,8 @@ def describe_further_round(faults: Sequence[Mapping[str, Any]]) -> str:
     return (
         f"{subject} not the campaign's, and not counted among its faults. In this further round, Brownout repeats each"
         " kind of fault at the end, to see it healed both with busy clients, which shows the downtime, and with silent"
-        " ones, which shows the recovery. Charts draw these faults with a dashed outline."
+        " ones, which shows the recovery. It skips a repetition that is not needed, and repeats a long fault at its"
+        " full length if a short one did not show its downtime. Charts draw these faults with a dashed outline."
     )
 
 

@@ -51,7 +51,7 @@ def _describe_outages_of_faults(rows: Sequence[FaultRow]) -> str:
     own_count = len(list_own_faults(notable_rows.values()))
     counts = [f"{own_count} of {format_count(len(list_own_faults(rows)), 'fault')}"] if own_count else []
     if further_count := len(notable_rows) - own_count:
-        counts.append(f"{format_count(further_count, 'repetition')} in the further round")
+        counts.append(f"{further_count} of the further round")
     row, longest = max(downtimes, key=lambda entry: entry[1]["ms"])
     return (
         f"Clients met an outage during or after {', and '.join(counts)}."

@@ -13,6 +13,9 @@ from typing import Any
 from markupsafe import Markup
 
 from ...checkers.analysis.run.run import Run
+from ...config.campaign.planner import Plan
+from ...config.rig.file import Rig
+from ...history.causes import ToldStep
 from ...history.evidence_types import with_types
 from ...history.folder import TRIALS_FOLDER, TRIALS_KEY, load_history
 from ...history.stored_plan import StoredPlan
@@ -43,6 +46,11 @@ class OwnFirmwareReport(ReportPart):
 
     def create_live_section(self, plan: StoredPlan) -> LiveSection:
         return FirmwareStatus(plan)
+
+    def tell_actions(self, plan: Plan, rig: Rig, check: Mapping[str, object], until_s: float) -> list[ToldStep] | None:
+        from .story import can_tell_actions, tell_actions  # it needs the simulator, which a report does not
+
+        return tell_actions(plan, rig, until_s) if can_tell_actions(plan, rig, check) else None
 
 
 SUBJECT = OwnFirmwareReport

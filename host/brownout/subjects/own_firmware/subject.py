@@ -132,11 +132,6 @@ class OwnFirmware(Subject, CampaignPart, PlanPart, ChecksPart):
         if sys.platform != "linux":
             raise UsageError("simulated boards that run a MicroPython project need Linux, or WSL on Windows")
 
-    def list_missing_software(self, rig: Rig) -> list[str]:
-        if self.under_test.program and not rig.place.creates_boards:
-            return ["its firmware on the boards (`brownout flash --campaign` installs it)"]
-        return []
-
     def without_impossible_parts(self, campaign: Campaign, rig: Rig, notes: list[str]) -> Campaign:
         """A campaign of `new outage` has every kind of outage that the simulator knows, and each stands by itself."""
         if rig.place.creates_boards:

@@ -87,7 +87,8 @@ class RequestChannel:
         self._lock = threading.Lock()
         self._handler: MessageHandler = lambda _topic, _payload: None
         self._publish: Publish | None = None
-        self.on_send: Callable[[str, str], None] = lambda _board, _text: None  # for each try of a request
+        # It is called for each try of a request, with its board, its text, its operation and its key.
+        self.on_send: Callable[[str, str, str, str], None] = lambda *_request: None
         self._compile = lru_cache(maxsize=64)(self._compile_pattern)
 
     def connect(self, _subscriptions: object, handler: MessageHandler) -> RequestChannel:
@@ -119,7 +120,7 @@ class RequestChannel:
             is_for_all = bool(form.topic) and not form.sends("board")
             request.boards = list(dict.fromkeys([board, *(self._testbed.names if is_for_all else request.boards)]))
             request.messages.add((request_topic, text))
-        self.on_send(board, text)
+        self.on_send(board, text, name, arguments[0] or "")
         if name in self._changing_names:
             self._testbed.observer.record_input(board, f'"{text}"', CLIENTS_ENTRY)
         with suppress(RigError):  # a fault may have taken the cable or the broker away

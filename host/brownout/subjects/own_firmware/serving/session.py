@@ -51,7 +51,7 @@ class ServingSession(OutageSession, ClientsOnlySession):
     testbed: Any
     injector: ServingInjector | TimetableInjector
     _returns: ReturnWatch
-    on_request: Callable[[str, str], None] = staticmethod(lambda _board, _text: None)  # set it before the run
+    on_request: Callable[[str, str, str, str], None] = staticmethod(lambda *_request: None)  # set it before the run
 
     @cached_property
     def _forms(self) -> dict[str, RequestForm]:

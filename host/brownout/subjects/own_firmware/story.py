@@ -7,27 +7,28 @@ only messages are left out that repeat or that come far from anything else. Must
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import takewhile
 from typing import Any, cast
 
-from ..config.campaign.planner import Plan
-from ..config.rig.file import Rig
-from ..contracts import quiet
-from ..history.causes import ToldStep
-from ..history.finding_kinds import FindingKind
-from ..history.types import BoardEvent, History
-from ..labs.run_part import RunPart
-from ..labs.simulated.runs import InMemoryRunRecorder
-from ..protocols.hooks import OBSERVED_EVENT
-from ..subjects.own_firmware.boards.simulated.actions import ActionKind, BoardAction, find_shape
-from ..subjects.own_firmware.lab.simulated import SimulatedProjectTestbed
-from ..subjects.own_firmware.serving.session import ServingSession
-from ..util.plurals import join_names
-from ..util.value_changes import describe_value_changes
+from ...config.campaign.planner import Plan
+from ...config.rig.file import Rig
+from ...consistency.workloads import operation_definition
+from ...contracts import quiet
+from ...history.causes import ToldStep
+from ...history.finding_kinds import FindingKind
+from ...history.types import BoardEvent, History
+from ...labs.run_part import RunPart
+from ...labs.simulated.runs import InMemoryRunRecorder
+from ...protocols.hooks import OBSERVED_EVENT
+from ...util.plurals import join_names
+from ...util.value_changes import describe_value_changes
+from .boards.simulated.actions import ActionKind, BoardAction, find_shape
+from .lab.simulated import SimulatedProjectTestbed
+from .serving.session import ServingSession
 
 TOLD_KINDS = (FindingKind.LOST, FindingKind.CONTRADICTION, FindingKind.STALE)  # other findings have their own proof
 STORES = "stores"  # the label of a save
@@ -48,7 +49,10 @@ class Topic(Enum):
 
 @dataclass(eq=False)
 class Line:
-    """readers: of a sent message, each with its time unless it was late. origin: of a message that is read late."""
+    """readers: of a sent message, each with its time unless it was late. origin: of a message that is read late.
+
+    read: of a client's read or its answer, what makes it the same as another.
+    """
 
     topic: Topic
     board: str
@@ -58,6 +62,7 @@ class Line:
     payload: bytes = b""
     readers: dict[str, int | None] = field(default_factory=dict)
     origin: Line | None = None
+    read: str = ""
 
     @property
     def is_message(self) -> bool:
@@ -82,7 +87,8 @@ def tell_actions(plan: Plan, rig: Rig, until_s: float) -> list[ToldStep]:
     part, recorder = RunPart.of(plan.subject), InMemoryRunRecorder(plan)
     session = part.create_simulation(plan, rig, recorder, quiet)
     assert session is not None
-    log = ActionLog(cast("SimulatedProjectTestbed", session.testbed))
+    read_names = _list_read_names(plan)
+    log = ActionLog(cast("SimulatedProjectTestbed", session.testbed), read_names)
     if isinstance(session, ServingSession):
         session.on_request = log.on_request
     with (stand_ins := part.find_secrets()).mask_errors():
@@ -90,7 +96,7 @@ def tell_actions(plan: Plan, rig: Rig, until_s: float) -> list[ToldStep]:
 
     history = recorder.history()
     began_ns = history.manifest["began_ns"]
-    lines = sorted([*log.lines, *_iter_answers(history)], key=lambda line: line.at_ns)
+    lines = sorted([*log.lines, *_iter_answers(history, read_names)], key=lambda line: line.at_ns)
     lines = [line for line in lines if (line.at_ns - began_ns) / 1e9 <= until_s + 1e-6]
     lines = [line for line in lines if line.at_ns >= began_ns or not line.is_message]
     read_shapes = {line.shape for line in log.lines if line.readers}
@@ -101,12 +107,18 @@ def tell_actions(plan: Plan, rig: Rig, until_s: float) -> list[ToldStep]:
     return steps
 
 
+def _list_read_names(plan: Plan) -> list[str]:
+    names = plan.under_test.requests if plan.under_test is not None else ()
+    model = plan.workload.get("model")
+    return [name for name in names if operation_definition(model, name, plan.protocols).is_read]
+
+
 class ActionLog:
     """Create it before the boards start."""
 
-    def __init__(self, testbed: SimulatedProjectTestbed) -> None:
+    def __init__(self, testbed: SimulatedProjectTestbed, read_names: Collection[str]) -> None:
         self.lines: list[Line] = []
-        self._testbed = testbed
+        self._testbed, self._read_names = testbed, read_names
         self._messages: list[Line] = []
         self._unmatched: dict[str, bytes] = {}  # by board: what it has read since the last message that was recognised
         self._files: dict[str, dict[str, bytes]] = {}
@@ -117,8 +129,9 @@ class ActionLog:
     def _add(self, topic: Topic, board: str, text: str, label: str, **message: Any) -> None:
         self.lines.append(Line(topic, board, self._testbed.now_ns(), text, label, **message))
 
-    def on_request(self, board: str, text: str) -> None:
-        self._add(Topic.GIVEN, board, f"is asked {_quote(text.encode())}", "request", payload=text.encode())
+    def on_request(self, board: str, text: str, operation: str, key: str) -> None:
+        read = f"{operation} {key}" if operation in self._read_names else ""
+        self._add(Topic.GIVEN, board, f"is asked {_quote(text.encode())}", "request", payload=text.encode(), read=read)
 
     def _on_action(self, action: BoardAction) -> None:
         board = action.board
@@ -130,7 +143,9 @@ class ActionLog:
             self._add(Topic.CHANGE, board, "stores a value in NVS", STORES)
         elif action.kind is ActionKind.WRITES_FLASH:
             changes = self._describe_file_changes(board)
-            self._add(Topic.CHANGE, board, f"writes to flash: {changes or 'no file has changed yet'}", STORES)
+            self._add(
+                Topic.CHANGE, board, f"writes to flash: {changes}" if changes else "begins a write to flash", STORES
+            )
         elif action.kind is ActionKind.LOSES_POWER:
             changes = self._describe_file_changes(board)
             self._add(Topic.POWER, board, "loses power" + (f" in a write: {changes}" if changes else ""), "power off")
@@ -209,7 +224,7 @@ def _describe_file(name: str, old: bytes | None, new: bytes | None) -> str:
     return f"{name} has {_quote(new)}" if new else f"{name} is empty"
 
 
-def _iter_answers(history: History) -> Iterator[Line]:
+def _iter_answers(history: History, read_names: Collection[str]) -> Iterator[Line]:
     """Those that came over the console. Others are messages."""
     if any(form.get("topic") for form in history.plan["under_test"].get("requests", {}).values()):
         return
@@ -217,7 +232,8 @@ def _iter_answers(history: History) -> Iterator[Line]:
         if operation.answered and operation.finished_ns:
             result = operation.status if operation.result is None else operation.result
             text = f"answers {operation.operation} {operation.key}".strip() + f": {result}"
-            yield Line(Topic.CHANGE, operation.answered, operation.finished_ns, text, "answers")
+            read = text if operation.operation in read_names else ""
+            yield Line(Topic.CHANGE, operation.answered, operation.finished_ns, text, "answers", read=read)
 
 
 def _choose_lines(lines: Sequence[Line], fault_times_ns: Sequence[int]) -> list[Line]:
@@ -237,13 +253,14 @@ def _choose_lines(lines: Sequence[Line], fault_times_ns: Sequence[int]) -> list[
 
 
 def _drop_repeats(lines: Sequence[Line], fault_times_ns: Sequence[int]) -> Iterator[Line]:
-    """Retries say nothing new until some board has changed, or a fault has begun or ended."""
+    """Retries and further reads say nothing new until some board has changed, or a fault has begun or ended."""
     told: set[object] = set()
     last_ns = 0
     for line in lines:
-        if line.topic in (Topic.POWER, Topic.CHANGE) or any(last_ns < at_ns <= line.at_ns for at_ns in fault_times_ns):
+        is_change = line.topic in (Topic.POWER, Topic.CHANGE) and not line.read
+        if is_change or any(last_ns < at_ns <= line.at_ns for at_ns in fault_times_ns):
             told.clear()
-        last_ns, content = line.at_ns, (line.board, line.text, *line.prompt_readers)
+        last_ns, content = line.at_ns, (line.board, line.read or line.text, *line.prompt_readers)
         if content not in told:
             told.add(content)
             yield line
