@@ -15,7 +15,6 @@ from ..config.campaign.shared_state import BoardInput
 from ..config.campaign.under_test import UnderTest
 from ..config.faults.kinds import KINDS
 from ..config.faults.outage_kinds import group_into_outages, name_outage
-from ..labs.components.flash_image import BLOCK_BYTES, PAGE_BYTES
 from .assumptions import list_excluded_kinds
 
 MAX_OUTAGES = 3
@@ -124,6 +123,8 @@ def _is_place_open(cut: FaultSpec) -> bool:
 
 def draw_place_of_cut(operation_count: int, random: Random) -> dict[str, int]:
     """The parameters of a `cut_mid_write` that comes anywhere in a save of so many flash operations."""
+    from ..labs.components.flash_image import BLOCK_BYTES, PAGE_BYTES  # that module needs Linux, as projects do
+
     byte = random.choice((0, random.randrange(1, PAGE_BYTES), BLOCK_BYTES))  # before, inside or after the operation
     return {"operation": random.randint(1, operation_count), "byte": byte}
 

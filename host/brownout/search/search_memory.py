@@ -11,7 +11,6 @@ from ..config.campaign.file import Campaign
 from ..config.campaign.toml_format import format_campaign
 from ..config.rig.file import choose_boards, load_rig
 from ..history.search_record import SearchRecord
-from ..labs.components.flash_image import ROM
 from ..labs.run_part import RunPart
 from ..protocols.check_module import list_imported_files
 from ..util import resources
@@ -23,6 +22,8 @@ def locate_memory(campaign: Campaign) -> Path:
     if campaign.checker is not None:
         files += list_imported_files(campaign.checker, campaign.sources[campaign.checker])
     if campaign.under_test is not None:
+        from ..labs.components.flash_image import ROM  # that module needs Linux, as projects do
+
         files += ROM.rglob("*.py")
     rig = load_rig("sim")
     boards = [board.name for board in choose_boards(rig, campaign.name, campaign.voters, campaign.learners, 0)]

@@ -109,7 +109,8 @@ def test_breaker_has_to_open_when_the_others_lose_power() -> None:
 def test_slightly_impaired_link_hides_no_stall(fault: str, verdict: str) -> None:
     rest = (
         "[timing]; propose_timeout_ms = 9000; notice_absence = 0; "
-        "[workload]; operations_per_s = 8; spare_clients = 0; "
+        # The further round would repeat the cut alone, and rightly find the stall.
+        "[workload]; operations_per_s = 8; spare_clients = 0; further_round = false; "
         "[checks]; progress_within_s = 3; [[fault]]; kind = 'cut'; select = ['b3']; at_s = 1; for_s = 8; "
         f"[[fault]]; at_s = 0.5; for_s = 9; kind = {fault}"
     )

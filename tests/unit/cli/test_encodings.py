@@ -18,6 +18,7 @@ pytestmark = pytest.mark.rest
 
 MICROPYTHON_DIRS = (  # knows nothing else
     "testbed/brownout_virtual/rom",
+    "host/brownout/subjects/bundled/application_bugs",
     "host/brownout/subjects/bundled/examples",
     "host/brownout/subjects/bundled/outages",
 )

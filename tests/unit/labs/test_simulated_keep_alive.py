@@ -18,7 +18,7 @@ def test_only_unbroken_silence_ends_a_connection(keys, spans_s, connections):
     run = run_on_sim(
         parse_campaign_text(f"""
         campaign = {{ name = "c", duration_s = 20, voters = 3 }}
-        workload = {{ operations_per_s = 2, is_brief = true }}
+        workload = {{ operations_per_s = 2, is_brief = true, further_round = false }}
         fault = [{faults}]
     """)
     )

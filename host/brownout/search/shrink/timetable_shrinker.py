@@ -24,7 +24,7 @@ from ...errors import RigError, UsageError
 from ...history.observation_log import LoggedValue
 from ...history.observation_reports import PLAIN_TEXT_KEY
 from ...history.types import History
-from ...labs.components.flash_image import BLOCK_BYTES
+from ...labs.simulated.flash import BLOCK_BYTES
 from ...labs.simulated.runs import Simulated, simulate
 from ...protocols.hooks import OBSERVED_EVENT
 from ...shrinking.explicit import FailedRun, make_explicit_campaign, make_planned_campaign
