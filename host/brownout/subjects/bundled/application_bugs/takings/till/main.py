@@ -10,7 +10,7 @@ from time import ticks_diff, ticks_ms
 import network
 from mqtt import Client
 
-REMEMBERED = 500  # sales whose repetition is recognised: far more than a client's patience spans
+REMEMBERED = 120  # sales whose repetition is recognised: far more than a client's patience spans
 JOURNAL_LINES = 16
 
 
