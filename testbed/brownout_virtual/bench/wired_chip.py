@@ -11,7 +11,9 @@ from ..lasting_chip import LastingChip
 
 
 class WiredChip(LastingChip):
-    """boot_s: from power until its program starts. load_s: what Brownout's firmware then takes to load.
+    """A board of the mock bench.
+
+    boot_s: from power until its program starts. load_s: what Brownout's firmware then takes to load.
 
     on_power(has_power): called at each change, whatever its cause. on_loaded: called when `load_s` has passed.
     """

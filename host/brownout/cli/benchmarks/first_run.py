@@ -32,7 +32,10 @@ SEED = 1
 
 
 class Targets(NamedTuple):
-    """noun: what has the bugs. cost_s: of a run with its search."""
+    """What one set of bugs is measured against.
+
+    noun: what has the bugs. cost_s: of a run with its search.
+    """
 
     noun: str
     explore_limit_s: float

@@ -44,7 +44,10 @@ class Service:
 
 @dataclass
 class SeenFault:
-    """met_outage: one lasted until its heal, or followed that. is_cut_short: the next fault came during that outage."""
+    """A fault that has begun, and what the clients have met at its heal.
+
+    met_outage: one lasted until its heal, or followed that. is_cut_short: the next fault came during that outage.
+    """
 
     fault: PlannedFault
     began_s: float

@@ -81,7 +81,10 @@ class Installer(StrEnum):
 
 @dataclass(frozen=True)
 class Comparison:
-    """differences: the files by which the board is not the project. has_data: the application has written files."""
+    """How a board differs from a project.
+
+    differences: the files by which the board is not the project. has_data: the application has written files.
+    """
 
     installer: Installer
     differences: list[str]

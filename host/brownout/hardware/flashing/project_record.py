@@ -64,7 +64,10 @@ class BoardProject:
 
 @dataclass(frozen=True)
 class Record:
-    """files: path -> digest, as they were written. coming: the same for the files of an update that has not ended."""
+    """What Brownout has written to a board, as it is stored there.
+
+    files: path -> digest, as they were written. coming: the same for the files of an update that has not ended.
+    """
 
     project: str = ""
     files: Mapping[str, str] = field(default_factory=dict)

@@ -90,7 +90,10 @@ def shrink_with_oracle(
 
 
 class TimetableShrinker:
-    """`campaign` is the smallest so far."""
+    """Makes a timetable smaller for as long as it fails the same check.
+
+    `campaign` is the smallest so far.
+    """
 
     def __init__(self, campaign: Campaign, rig: Rig, check: str, max_effort: int) -> None:
         self.campaign = campaign

@@ -49,7 +49,9 @@ class Topic(Enum):
 
 @dataclass(eq=False)
 class Line:
-    """readers: of a sent message, each with its time unless it was late. origin: of a message that is read late.
+    """One thing that a board has done, which the story may tell.
+
+    readers: of a sent message, each with its time unless it was late. origin: of a message that is read late.
 
     read: of a client's read or its answer, what makes it the same as another.
     """

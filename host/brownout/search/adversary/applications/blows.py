@@ -65,7 +65,10 @@ AIMED_KINDS = (*POWER_CUT_FAULTS, "cut_mid_write", "split", "one_way")
 
 
 class Blow(NamedTuple):
-    """boards: those that lose their power, or are cut off. until_ms: its planned end."""
+    """One strike of the adversary.
+
+    boards: those that lose their power, or are cut off. until_ms: its planned end.
+    """
 
     kind: BlowKind
     boards: tuple[str, ...]
@@ -86,7 +89,10 @@ def vary_weights(weights: Sequence[float], random: Random) -> list[float]:
 
 
 class Blows:
-    """campaign: the user's."""
+    """Chooses and makes the faults of one attack.
+
+    campaign: the user's.
+    """
 
     def __init__(self, campaign: Campaign, moves: ApplicationMoves, watch: ApplicationWatch, random: Random) -> None:
         assert campaign.under_test is not None

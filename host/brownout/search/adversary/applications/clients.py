@@ -21,7 +21,10 @@ FIRST_STEP_S, STEP_GAP_S = 0.5, 0.25
 
 
 class ApplicationClients:
-    """campaign: the user's. Set `moves` once the run has begun."""
+    """Makes the requests and inputs of one attack.
+
+    campaign: the user's. Set `moves` once the run has begun.
+    """
 
     moves: ApplicationMoves
 

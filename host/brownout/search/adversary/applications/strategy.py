@@ -42,7 +42,10 @@ POLL_MS = 50
 
 
 class ApplicationAdversary:
-    """check_run: is called after each wait, and raises an exception if the run is to end."""
+    """Plays the rounds of one attack.
+
+    check_run: is called after each wait, and raises an exception if the run is to end.
+    """
 
     def __init__(
         self,

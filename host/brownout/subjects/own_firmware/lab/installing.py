@@ -49,7 +49,10 @@ class Found(StrEnum):
 
 @dataclass
 class RunStart:
-    """found: by board. at_prompt: the boards that were written to, and wait for a restart."""
+    """The state of the boards after a run has compared and updated them.
+
+    found: by board. at_prompt: the boards that were written to, and wait for a restart.
+    """
 
     found: dict[str, Found] = field(default_factory=dict)
     at_prompt: list[str] = field(default_factory=list)

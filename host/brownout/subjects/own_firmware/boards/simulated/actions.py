@@ -25,7 +25,10 @@ class ActionKind(Enum):
 
 
 class BoardAction(NamedTuple):
-    """topic: of an MQTT message. operation_count: how many flash operations the board has made in this turn."""
+    """Something that a simulated board has just done, such as sending or writing to flash.
+
+    topic: of an MQTT message. operation_count: how many flash operations the board has made in this turn.
+    """
 
     board: str
     kind: ActionKind
