@@ -10,12 +10,14 @@ from brownout import load_rig, plan, read_campaign, run, simulate
 from brownout.history.causes import CAUSES_FILE
 from brownout.search.adversary.applications.attack import ApplicationAttack
 from brownout.search.application_search import search_application
+from brownout.search.explore import explore_seeds
 from brownout.search.one_seed import try_seed
 from brownout.search.search_memory import locate_memory
 from brownout.search.searched_run import is_search_due
 from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, PROOF_FILE, list_application_bugs, write_protocol
 from cli_runner import run_brownout
 from drawn_applications import load_application
+from small_applications import SETTING, SETTING_REQUESTS, simulate_application, write_application
 
 pytestmark = pytest.mark.rest
 
@@ -117,3 +119,21 @@ def test_remembered_pass_is_forgotten_when_the_project_changes(tmp_path):
     assert locate_memory(campaign) == memory
     code.write_text(code.read_text() + "\n")
     assert locate_memory(campaign) != memory
+
+
+IDLE = "import time\nwhile True:\n    print('alive')\n    time.sleep(1)\n"
+UNTESTED_KEYS = ('reason = "^reset by (?P<reason>.*)"', 'alone = { line = "^ali" }')
+
+
+@pytest.mark.parametrize("key", UNTESTED_KEYS)
+@pytest.mark.parametrize(("checks", "verdict"), [("", "unknown"), ("allow_idle_faults = true", "valid")])
+def test_only_the_record_of_a_search_may_leave_a_key_untested(tmp_path, key, checks, verdict):
+    _history, document = simulate_application(tmp_path, IDLE, f"on_time = true\n{key}", checks=checks)
+    assert document["verdict"] == verdict
+
+
+def test_explore_is_unknown_if_no_seed_has_tested_a_key(tmp_path):
+    keys = f"{SETTING_REQUESTS}\n{UNTESTED_KEYS[0]}"
+    campaign = read_campaign(write_application(tmp_path, SETTING.format(more=""), keys))
+    exploration = explore_seeds(campaign, (9, 10), load_rig("sim"), jobs=1)
+    assert (exploration.verdict, [one.seed for one in exploration.unknown]) == ("unknown", [10])

@@ -82,10 +82,13 @@ class ExplorationResult:
     def verdict(self) -> str:
         """It is "valid" if no seed violated a check, and at least one could be judged.
 
-        A seed in which no fault had an effect does not speak for those that could not be judged.
+        A seed in which no fault had an effect does not speak for those that could not be judged. Nor does
+        any, if the campaign asks for something that no seed has tested.
         """
         if self.violations:
             return "invalid"
+        if any(one.missing_tests and not self.demands.makes_up_for(one.missing_tests) for one in self.unknown):
+            return "unknown"
         valid_count = self.tried - len(self.unknown) - len(self.errors)
         if self.unknown:
             valid_count -= self.valid_faultless

@@ -25,7 +25,7 @@ from .checks import agreement, kind_results, observations, power_cuts, provision
 from .checks.bench_outages import doubt_findings_after_outages
 from .checks.blind_spots import BlindSpots
 from .checks.clients import add_longest_downtime, doubt_after_earlier_data
-from .checks.demands import DEMANDS
+from .checks.demands import DEMANDS, excuse_records_of_search
 from .checks.explanations import explain_findings
 from .checks.logged_tracebacks import describe_caveats, find_logged_tracebacks
 from .checks.shown_holdings import ShownStateMeter
@@ -59,9 +59,7 @@ class OwnFirmwareVerdict(OwnFirmware, VerdictPart, StatePart):
         """One kind of outage cannot test everything. So trials only report, and their merged result is judged."""
         if self.under_test.is_trial:
             return ()
-        demands = (*shared_demands, *DEMANDS)
-        if self.under_test.on_time:  # A counterexample is about one bug, and has to be valid once that is mended.
-            demands = (*shared_demands, *(demand._replace(is_excused=lambda _run: True) for demand in DEMANDS))
+        demands = (*shared_demands, *map(excuse_records_of_search, DEMANDS))
         return [demand for demand in demands if demand.applies_to_one_kind or not self.under_test.only]
 
     def has_figures(self) -> bool:

@@ -26,7 +26,7 @@ from .one_leader import ELECTIONS_KEY
 from .remembers import AFTER_PROMISE_KEY, BY_SETTING_KEY
 from .shown_states import SINGLE_KEY
 from .still_listens import NO_ANSWERS
-from .uptime import under_test_config
+from .uptime import is_record_of_search, under_test_config
 
 CUT_AFTER_STORING = "add a power cut that comes after a board has stored a new value"
 MEND_OBSERVATIONS = "compare that key with the program, or give the boards `inputs` that lead there"
@@ -117,6 +117,10 @@ def _asks_for_answers(run: Run) -> object:
     under_test = under_test_config(run)
     has_other_use = under_test.state_signs or run.of("promised") or any(map(under_test.works_by_delivery, run.boards))
     return under_test.ask and not (under_test.ask.unanswered or has_other_use)
+
+
+def excuse_records_of_search(demand: Demand) -> Demand:
+    return demand._replace(is_excused=lambda run: is_record_of_search(run) or demand.is_excused(run))
 
 
 # fmt: off

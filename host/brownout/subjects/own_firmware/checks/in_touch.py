@@ -16,7 +16,7 @@ from .company import PARTITION_KINDS
 from .contacts import MIN_HABIT_S, ContactLog
 from .expectations import JOIN, BoardExpectations, Expectation
 from .overdue import report_if_overdue
-from .uptime import under_test_config
+from .uptime import is_record_of_search, under_test_config
 from .work_timeline import OutagePeriod, merge_periods
 
 SHOW_HABIT = (
@@ -40,9 +40,9 @@ def _describe_missing_join(run: Run, join: Expectation, from_ns: int) -> Diagnos
 
 
 def report_lost_contacts(run: Run, findings: Findings) -> None:
-    """Contacts are recorded only without `state` and `leads`, which show more. A timetable does not wait for them."""
+    """Contacts are recorded only without `state` and `leads`, which show more. A search does not wait for them."""
     under_test = under_test_config(run)
-    if under_test.state_signs or under_test.on_time:
+    if under_test.state_signs or is_record_of_search(run):
         return
     log = ContactLog(under_test)
     log.feed(run.of(HEARD))

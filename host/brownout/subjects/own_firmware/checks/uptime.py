@@ -58,6 +58,11 @@ def under_test_config(run: Run) -> UnderTest:
     return UnderTest.from_json(run.plan.under_test)
 
 
+def is_record_of_search(run: Run) -> bool:
+    """Such a timetable is about one bug, and has to be valid once that is mended, even if it then tests less."""
+    return under_test_config(run).on_time and run.limits.allow_idle_faults
+
+
 def max_work_pause_ns(every_s: float) -> int:
     """The longest pause allowed to a board that promises a sign of work every `every_s` seconds."""
     return int(2 * every_s * 1e9) + RECORDING_SLACK_NS

@@ -122,7 +122,10 @@ class TimetableInjector(RecoveryAwareInjector):
         return False
 
     def is_any_link_undecided(self) -> bool:
-        """It does not wait for contacts, since boards may talk only when they are asked something."""
+        """A search does not wait for contacts, since boards may talk only when they are asked something."""
+        waits_for_contacts = not self._plan.checks["allow_idle_faults"]
+        if waits_for_contacts and self.contacts.is_undecided():
+            return True
         return self.web_calls.is_undecided() or self.is_any_returning()
 
     def list_joining_boards(self) -> list[str]:
