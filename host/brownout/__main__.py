@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 
 EXIT_INTERRUPTED = 130  # the same as in cli, which may not be imported yet
 HASH_SEED = "0"
+GC_THRESHOLD = 10_000  # new objects; with Python's 700, collections take a sixth of the time of our imports
 
 
 def _restart_with_fixed_hashes() -> None:
@@ -22,6 +24,7 @@ def main() -> int:
     """Runs the command given on the command line, and returns its exit code."""
     try:
         _restart_with_fixed_hashes()
+        gc.set_threshold(GC_THRESHOLD)
         from .cli import main as cli_main
 
         return cli_main()

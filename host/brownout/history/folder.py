@@ -340,7 +340,12 @@ def load_history(
 
 def load_unmasked_history(folder: Path) -> History:
     """The history with its secrets, as far as this user can put them back. It is for judging, not for showing."""
-    return StandIns.read(folder).restore(load_history(folder))
+    stand_ins, history = StandIns.read(folder), load_history(folder)
+    if not stand_ins.places:
+        return history
+    events = [stand_ins.restore(one) if stand_ins.may_have_stand_in(one) else one for one in history.events]
+    rest = stand_ins.restore(replace(history, events=[]))
+    return replace(rest, events=events)
 
 
 def read_manifest_and_plan(folder: Path) -> tuple[dict[str, Any], dict[str, Any]]:

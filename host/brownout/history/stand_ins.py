@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import fields, is_dataclass, replace
-from functools import cached_property, lru_cache, partial
+from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -71,6 +71,10 @@ class StandIns:
     def restore(self, value: Value) -> Value:
         """The reverse of `mask`. Its result must be neither stored nor shown."""
         return _map_texts(lambda text, _key: self._table.restorer.replace(text), value, "") if self.places else value
+
+    def may_have_stand_in(self, record: object) -> bool:
+        """Quickly rules out most records, for which `restore` would only make a copy."""
+        return self._table.restorer.may_change(repr(record))
 
     def _mask_text(self, text: str, key: str) -> str:
         masker = self._table.masker
@@ -185,16 +189,18 @@ def _build_table(places: tuple[tuple[str, str], ...]) -> _Table:
 
 
 def _map_texts(change: Callable[[str, str], str], value: Any, key: str) -> Any:
-    """Copies a value, with `change(text, key)` in place of each text in it."""
-    recurse = partial(_map_texts, change)
-    if isinstance(value, bytes):
-        return change(value.decode(errors="surrogateescape"), key).encode(errors="surrogateescape")
+    """Copies a value, with `change(text, key)` in place of each text in it. The most common types come first."""
     if isinstance(value, str):
         return value if (text := change(value, key)) == value else text  # This keeps a member of an enum.
-    if isinstance(value, Mapping):
-        return {recurse(name, "name"): recurse(item, str(name)) for name, item in value.items()}
+    if isinstance(value, (int, float)) or value is None:
+        return value
+    if isinstance(value, (dict, Mapping)):
+        return {_map_texts(change, name, "name"): _map_texts(change, item, str(name)) for name, item in value.items()}
+    if isinstance(value, bytes):
+        return change(value.decode(errors="surrogateescape"), key).encode(errors="surrogateescape")
     if isinstance(value, list | tuple):
-        return getattr(value, "_make", type(value))(recurse(item, key) for item in value)
+        return getattr(value, "_make", type(value))(_map_texts(change, item, key) for item in value)
     if is_dataclass(value) and not isinstance(value, type):
-        return replace(value, **{one.name: recurse(getattr(value, one.name), one.name) for one in fields(value)})
+        parts = {one.name: _map_texts(change, getattr(value, one.name), one.name) for one in fields(value)}
+        return replace(value, **parts)
     return value

@@ -50,6 +50,9 @@ class Replacer:
     def _heads(self) -> re.Pattern[str]:
         return compile_heads(self._keys_by_head)
 
+    def may_change(self, text: str) -> bool:
+        return self._heads.search(text) is not None
+
     def replace(self, text: str, *, also_cut: bool = True, is_spared: Callable[[str], bool] | None = None) -> str:
         """is_spared: tells the keys that stay as they are."""
         parts, copied_until, position = [], 0, 0

@@ -29,7 +29,6 @@ from typing import Any
 from ...config.rig.boards import GatewaySpec
 from ...contracts import Gateway, LinkCount, PowerState, Reading, Switches
 from ...errors import RigError
-from ...hardware.gateway.connection import open_gateway
 from ...history.stand_ins import PASSWORDS_KEY
 from ...on_gateway.links.rule import LinkRule
 from ...on_gateway.links.rules import are_all_resets
@@ -51,6 +50,8 @@ def lab_gateway_spec(description: dict[str, Any]) -> GatewaySpec:
 
 def open_lab_switches(description: dict[str, Any]) -> Switches:
     """Opens the switches of a running virtual lab, given its lab.json."""
+    from ...hardware.gateway.connection import open_gateway  # Fabric is slow to import, and the simulator needs none
+
     gateway = open_gateway(lab_gateway_spec(description))
     control = LabControlClient(gateway, str(description["labctl"]))
     if description["gateway"]["transport"] == "local" and description["mqtt"].get("serves_devices"):
