@@ -74,10 +74,12 @@ OUTAGE_LENGTHS           = (0.2, 1)  # from, to; as shares of the longest
 
 # Relays; see relay.py.
 RELAY_STEPS_SHARE        = 0.3   # of all steps, times the share of the requests that boards take on at once
+LEAST_RELAY_STEPS_SHARE  = 0.15
 RELAY_TURNS              = (8, 16)
 TURN_WITHOUT_LAST_BOARD  = 0.6   # the quorum lacks the board that has acted last
 LASTING_STEPS_IN_TURN    = (1, 1, 2, 3, 3, 4, 0, 0, 0)  # then it ends; with 0, at the first event
 TURN_TIMEOUTS            = 3     # at most
+REQUESTS_AFTER_TURN      = (0, 0, 1, 2, 3)  # at the board that has acted last
 RESTART_AFTER_TURN       = 0.5
 STALE_ANSWERS_IN_RELAY   = (0.3, 0.7)
 
@@ -97,6 +99,10 @@ ONE_OPERATION            = 0.5
 LARGE_ATTACK_TIMEOUTS    = (0, 1, 2, 4)
 
 # The ending.
+TWO_QUORUMS              = 0.2   # serve one after the other; they share one board, the witness
+WITNESS_IS_FOCUS         = 0.6
+WHOLE_PAST_AT_WITNESS    = 0.7
+WITNESS_RESTARTS         = 0.3
 RESTARTS_AT_END          = 0.2
 RESTARTS_AT_END_DAMAGED  = 0.45  # instead, once a restart has been seen to lose something
 BOARD_RESTARTS_AT_END    = 0.6   # for each board, then

@@ -68,8 +68,8 @@ class Ending:
         self._needs = progress_needs(campaign)
         self._may_split = "split" in links.allowed and not campaign.network
 
-    def run(self, boards: Sequence[int], quorum_share: float) -> None:
-        """Raises SuspicionError. boards: in the order in which they join a quorum, if only that has to work."""
+    def run(self, boards: Sequence[int], quorum_share: float) -> bool:
+        """Raises SuspicionError, or returns whether only a quorum had to work. boards: in the order of joining it."""
         self._links.calm_down()
         self._last_message_count = self._cluster.message_count + MAX_MESSAGES
         is_whole = not (self._may_split and self._random.random() < quorum_share and self._test_quorum(boards))
@@ -78,6 +78,8 @@ class Ending:
             self._test_all_boards()
             if rule := self._find_lasting_rule():
                 raise SuspicionError(rule)
+            return False
+        return True
 
     def _find_lasting_rule(self) -> str | None:
         """The ordinary run gives the boards time before it fails them for their last state. So does this."""

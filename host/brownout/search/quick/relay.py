@@ -39,8 +39,9 @@ class Relay:
 
     @property
     def is_due(self) -> bool:
-        """Relays pay where any board takes a request on at once. Where only a leader does, they get few steps."""
-        share = chances.RELAY_STEPS_SHARE * self._prompt_turn_count / self._turn_count
+        """Relays pay most where any board takes a request on at once. Where only a leader does, they get less."""
+        prompt_share = self._prompt_turn_count / self._turn_count
+        share = max(chances.LEAST_RELAY_STEPS_SHARE, chances.RELAY_STEPS_SHARE * prompt_share)
         return self._is_possible and self.step_count < share * (self._cluster.executed_call_count - FIRST_STEP)
 
     def note_lasting_step(self, board: int) -> None:
@@ -56,6 +57,9 @@ class Relay:
             for _turn in range(self._random.choice(chances.RELAY_TURNS)):
                 self._connect_quorum(last_board)
                 last_board = self._take_turn(timeout_ms)
+                # What that board takes on now reaches nobody, so its state differs from the others' in the next turns.
+                for _request in range(self._random.choice(chances.REQUESTS_AFTER_TURN)):
+                    self._request(last_board)
                 self._cluster.queue.clear()
                 if may_restart and self._random.random() < chances.RESTART_AFTER_TURN:
                     self._moments.restart(last_board)

@@ -111,6 +111,9 @@ class Rollouts:
         """Some boards may restart first. The ending then shows what they have lost."""
         cluster, random = self.cluster, self._random
         self._cue_bits = 0
+        if self._may_split and random.random() < chances.TWO_QUORUMS:
+            self._end_with_two_quorums()
+            return
         restart_chance = chances.RESTARTS_AT_END_DAMAGED if self.moments.has_seen_damage else chances.RESTARTS_AT_END
         if self._may_restart and random.random() < restart_chance:
             for board in cluster.boards:
@@ -118,6 +121,22 @@ class Rollouts:
                     self.moments.restart(board)
         boards = self._rank_boards()
         self.ending.run(boards, chances.BARE_QUORUM_DAMAGED if any(self.relations.damage) else chances.BARE_QUORUM)
+
+    def _end_with_two_quorums(self) -> None:
+        """One bare quorum serves clients, and then another. All depends on what the board that is in both remembers."""
+        random, boards = self._random, self.cluster.boards
+        witness = self._focus if random.random() < chances.WITNESS_IS_FOCUS else random.choice(boards)
+        others = random.sample([board for board in boards if board != witness], len(boards) - 1)
+        if not self.ending.run([witness, *others], quorum_share=1):
+            return
+
+        # The witness is alone while it gets its reasons to forget, so that nobody can remind it.
+        self._links.connect([[witness], others])
+        if self._links.may_echo and random.random() < chances.WHOLE_PAST_AT_WITNESS:
+            self._links.echo(witness, WHOLE_PAST)
+        if self._may_restart and random.random() < chances.WITNESS_RESTARTS:
+            self.moments.restart(witness)
+        self.ending.run([witness, *reversed(others)], quorum_share=1)
 
     def _choose_board_count(self) -> int:
         """Each size of cluster gets as many steps per board. The larger has more rare moments, and would get all."""
