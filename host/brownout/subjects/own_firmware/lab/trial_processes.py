@@ -7,6 +7,7 @@ leaves no lab behind.
 
 from __future__ import annotations
 
+import gc
 import multiprocessing
 import os
 import pickle
@@ -29,18 +30,25 @@ STOP_REQUEST_COUNT = 3
 STOP_WITHIN_S = 6.0  # a trial on a busy machine takes some seconds to close its lab and its record
 TrialError = RigError | UsageError
 Job = Callable[..., object]
-SHARED_MODULES = (".session", ".testbed", "..report", "....labs.virtual.kind")
+# Each trial would otherwise import these by itself.
+SHARED_MODULES = (".session", ".trials", "..report", "..verdict", "..serving.session", "duckdb")
+VIRTUAL_MODULES = (".testbed", "....labs.virtual.kind")
+SIMULATOR_MODULES = (".simulated", ".second_runs", "....labs.simulated.flight")
 
 
-def run_side_by_side(jobs: Mapping[str, Job], max_count: int, progress: Progress) -> dict[str, TrialError]:
+def run_side_by_side(
+    jobs: Mapping[str, Job], max_count: int, progress: Progress, *, is_simulated: bool
+) -> dict[str, TrialError]:
     """Returns the errors by the jobs' names."""
-    command = [sys.executable, "-P", "-c", f"from {__name__} import serve_jobs; serve_jobs()"]
+    modules = (*SHARED_MODULES, *(SIMULATOR_MODULES if is_simulated else VIRTUAL_MODULES))
+    code = f"import gc; gc.disable(); from {__name__} import serve_jobs; serve_jobs()"
+    command = [sys.executable, "-P", "-c", code]
     process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True)
     assert process.stdin is not None
     assert process.stdout is not None
     errors: dict[str, TrialError] = {}
     try:
-        process.stdin.write(pickle.dumps((dict(jobs), max_count)))
+        process.stdin.write(pickle.dumps((dict(jobs), max_count, modules)))
         process.stdin.flush()
         for done_count in range(len(jobs)):
             progress("outages, side by side", done_count, len(jobs))
@@ -56,10 +64,13 @@ def run_side_by_side(jobs: Mapping[str, Job], max_count: int, progress: Progress
 
 def serve_jobs() -> None:
     """A start keeps a processor busy, so only a few trials start at a time."""
-    (jobs, max_count), input_fd, output_fd = pickle.load(sys.stdin.buffer), os.dup(0), os.dup(1)
+    jobs, max_count, modules = pickle.load(sys.stdin.buffer)
+    input_fd, output_fd = os.dup(0), os.dup(1)
     os.dup2(2, 1)  # a user's own check may print
-    for module in SHARED_MODULES:
+    for module in modules:
         import_module(module, __package__)
+    gc.freeze()  # A trial's collections would otherwise go through all modules, and so copy their memory.
+    gc.enable()
     context, max_starting = multiprocessing.get_context("fork"), len(os.sched_getaffinity(0))
     waiting, running, starting = list(jobs), dict[Any, str](), set[Any]()
     while waiting or running:

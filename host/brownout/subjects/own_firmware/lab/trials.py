@@ -35,7 +35,7 @@ from ..projects.project import load_project
 from .lab_needs import runs_projects
 from .session import OutageSession
 from .trial_campaigns import keep_outages
-from .trial_processes import TrialError, run_side_by_side
+from .trial_processes import run_side_by_side
 
 MAX_QUICK_EVERY_S = 10.0  # for a slower device, each outage of a kind is a trial of its own
 MAX_WRITE_CUTS = 4  # in one trial, since each may wait half a minute for its write
@@ -230,7 +230,8 @@ class TrialsSession(OutageSession):
             self.manifest.setdefault(FOUND_ON_BOARDS_KEY, found)
 
     def _run_side_by_side(self, lab_count: int) -> None:
-        errors: dict[str, TrialError] = run_side_by_side(self._runs, lab_count, self.progress)
+        is_simulated = self.rig.place.imports_firmware
+        errors = run_side_by_side(self._runs, lab_count, self.progress, is_simulated=is_simulated)
         for name, error in errors.items():
             if isinstance(error, UsageError) or len(errors) == len(self._runs):
                 raise error
