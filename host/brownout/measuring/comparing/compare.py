@@ -25,7 +25,7 @@ from .limits import (
     is_cut_short,
     is_significant,
     is_within_error,
-    may_be_luck_of_few_pairs,
+    may_be_luck_of_few_cases,
     rank_row,
 )
 from .run_summary import summarise_runs
@@ -82,10 +82,11 @@ def _judge_rows(rows: Sequence[dict[str, Any]], groups: Groups, limit_percent: f
             row["moved"] = not (row["within_error"] or is_cut_short(row, "before" if row["shift"] > 0 else "after"))
         metric = _describe_metric(groups, row["metric"])
         row |= hold_against_limit(row, metric, limit_percent, groups.are_nights_on_boards)
-    tested = {(row["group"], row["cell"], row["metric"]) for row in rows if row["low"] is not None}
+    tested_rows = {(row["group"], row["cell"], row["metric"]): row for row in rows if row["low"] is not None}
     for row in rows:
         metric = _describe_metric(groups, row["metric"])
-        if (row["group"], row["cell"], metric.part_of) in tested and may_be_luck_of_few_pairs(row, metric):
+        whole = tested_rows.get((row["group"], row["cell"], metric.part_of))
+        if whole is not None and may_be_luck_of_few_cases(row, metric, whole):
             row["doubt"] = None
 
 

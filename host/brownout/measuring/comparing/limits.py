@@ -24,6 +24,9 @@ LOOKS_WORSE, MORE_CASES, UNFINISHED, NOT_MEASURED, MAY_HAVE_DOUBLED = DOUBTS
 MAX_UNFINISHED_SHARE = 1 / 3  # of one side's values, beyond the other side's share
 MIN_NEW_CASES, MIN_CASE_RATIO = 10, 3
 MIN_TAIL_SAMPLES = 10  # a tail of fewer samples can be clearly worse, but raises no doubt
+MIN_SAMPLES_FOR_FAR_TAIL = 400  # of its whole metric; ten times as many as a slow tail needs
+MIN_FAULTS_FOR_TREND = 3  # fewer often get worse all together by chance
+OUTLIER_RATIO = 3  # to the baseline's slowest fault of any kind
 Row = Mapping[str, Any]
 
 
@@ -56,16 +59,37 @@ def _is_thin_tail(row: Row, metric: Metric) -> bool:
     return metric.is_tail and not is_of_single_runs and sample_count < MIN_TAIL_SAMPLES
 
 
-def may_be_luck_of_few_pairs(row: Row, metric: Metric) -> bool:
-    """For a kind of fault that only a few runs have drawn, and whose faults were tested within the whole metric.
-
-    It gets the luck that it would have with enough runs, unless each of its runs got worse.
-    """
-    if row["doubt"] != LOOKS_WORSE or not (row["over"] == RUN and row["paired"] and row["low"] is None):
+def may_be_luck_of_few_cases(row: Row, metric: Metric, whole: Row) -> bool:
+    """For a part of a metric that looks worse, but has too few cases for a test. whole: that metric's tested row."""
+    if row["doubt"] != LOOKS_WORSE or row["low"] is not None:
         return False
+    if metric.is_far_tail:
+        sample_count = min(whole["before"]["count"], whole["after"]["count"])
+        return bool(whole["over"] != RUN and sample_count < MIN_SAMPLES_FOR_FAR_TAIL)
+    if not row["paired"]:
+        return False
+    if row["over"] == FAULT:
+        return _may_be_luck_of_few_faults(row, whole)
+    return row["over"] == RUN and whole["over"] == RUN and _may_be_luck_of_few_runs(row, metric)
+
+
+def _may_be_luck_of_few_runs(row: Row, metric: Metric) -> bool:
+    """A kind of fault that few runs have drawn gets the luck that it would have with enough, unless each got worse."""
     pairs = zip(row["values"]["before"], row["values"]["after"], strict=True)
     is_any_no_worse = any(new >= old if row["better"] == HIGHER else new <= old for old, new in pairs)
     return is_any_no_worse and find_worsening(row) < _find_worsening_at(row, metric.luck.over_runs)
+
+
+def _may_be_luck_of_few_faults(row: Row, whole: Row) -> bool:
+    """The same fault often takes five times as long in another run, since it ends at another moment of a timer.
+
+    So a kind with a few faults is in doubt only if all of them got worse, or if one is far beyond the baseline's range.
+    """
+    old_values, new_values = row["values"]["before"], row["values"]["after"]
+    if row["after"]["unfinished"] or max(new_values) >= OUTLIER_RATIO * max(whole["values"]["before"]):
+        return False
+    changes = [new - old for old, new in zip(old_values, new_values, strict=True)]
+    return len(changes) < MIN_FAULTS_FOR_TREND or min(changes) <= row["allowed"]
 
 
 def is_significant(row: Row) -> bool:

@@ -135,6 +135,8 @@ class Metric:
     has_distribution: bool = False
     grows: bool = False
     is_tail: bool = False  # it is a statistic of `part_of`, and not its part for one kind of fault
+    is_far_tail: bool = False  # that statistic is the 99th percentile
+    resolution: float = 0.0  # its values are multiples of this, so a change by one such step is always allowed
 
     @property
     def is_detail(self) -> bool:
@@ -154,7 +156,8 @@ class Metric:
 
     def find_tolerance(self, is_on_boards: bool) -> float:
         """The change that is always allowed. The metrics of a user's check, which have no figure, have none."""
-        return (TOLERANCES_ON_BOARDS if is_on_boards else TOLERANCES).get(self.unit, 0.0) if self.figure else 0.0
+        tolerances = TOLERANCES_ON_BOARDS if is_on_boards else TOLERANCES
+        return max(tolerances.get(self.unit, 0.0), self.resolution) if self.figure else 0.0
 
     @property
     def label(self) -> str:
@@ -168,6 +171,10 @@ def _of_faults(words: str, figure: str, *by_kind: str, **columns: Any) -> Metric
 
 def _longest(words: str, figure: str) -> Metric:
     return Metric(f"longest {words}", "ms", EXTREME, figure, luck=EXTREME_LUCK, grows=True)
+
+
+def _of_vote(words: str) -> Metric:
+    return Metric(words, "ms", RUN, LATENCY, resolution=1.0)  # It is read from a board's own clock.
 
 
 def _of_traffic(words: str, unit: str, figure: str, counted_from: str = SENT) -> Metric:
@@ -244,9 +251,9 @@ METRICS = {
     "journal_fill_share": Metric("share of its journal that this data takes", "", RUN, JOURNAL, grows=True),
     "memory_bytes": Metric("most memory in use on any board", "bytes", STRETCH, MEMORY, grows=True),
     "least_free_memory_bytes": Metric("least free memory on any board", "bytes", RUN, MEMORY, HIGHER, grows=True),
-    "proposal_to_prevote_ms": Metric("from a proposal to a board's first vote (prevote)", "ms", RUN, LATENCY),
-    "prevote_to_precommit_ms": Metric("from a board's first vote to its second (precommit)", "ms", RUN, LATENCY),
-    "precommit_to_decision_ms": Metric("from a board's second vote to its decision", "ms", RUN, LATENCY),
+    "proposal_to_prevote_ms": _of_vote("from a proposal to a board's first vote (prevote)"),
+    "prevote_to_precommit_ms": _of_vote("from a board's first vote to its second (precommit)"),
+    "precommit_to_decision_ms": _of_vote("from a board's second vote to its decision"),
 }
 # fmt: on
 OPERATION = Metric("latency of {}", "ms", STRETCH, LATENCY, statistics=("p90", "p99"))  # `operation_put_ms`, and so on
@@ -339,7 +346,8 @@ def find_metric(name: str) -> Metric | None:
     sampled, luck = (metric.sampled, metric.tail_luck) if statistic[1] == "p90" else (EXTREME, EXTREME_LUCK)
     words, family = f"{statistic[1]} {metric.words}", metric.own_family
     tail = Metric(words, metric.unit, sampled, metric.figure, part_of=whole_name, own_family=family, luck=luck)
-    return replace(tail, grows=metric.grows, is_tail=True)
+    tail = replace(tail, grows=metric.grows, resolution=metric.resolution)
+    return replace(tail, is_tail=True, is_far_tail=statistic[1] == "p99")
 
 
 def list_statistics(name: str) -> tuple[str, ...]:

@@ -188,3 +188,31 @@ def test_what_differs_is_named_and_only_other_firmware_or_settings_can_pass(seed
     assert (result.exit_code, aspect in result.line) == (
         (0, False) if aspect in ("firmware", "settings") else (3, True)
     )
+
+
+def make_run_with_few_splits(split_ms, p99_ms=100, count=24):
+    """Its other faults take 100 to 300 ms, the same in each run."""
+    splits = {f"split {number}": Figure(ms) for number, ms in enumerate(split_ms)}
+    others = {str(number): Figure(100 + number * 200 / count) for number in range(count)}
+    samples = {"recovery_ms": others | splits, "recovery_after_split_ms": splits, "operation_put_ms": others}
+    return Trial(1, ["valid"], {("", "operation_put_p99_ms"): Figure(p99_ms)}, samples, "same")
+
+
+@pytest.mark.parametrize(
+    ("before_ms", "after_ms", "exit_code"),
+    [
+        ([20, 30], [120, 60], 0),
+        ([20, 30, 25], [120, 25, 140], 0),
+        ([20, 30, 25], [60, 70, 65], 3),
+        ([20], [900], 3),
+    ],
+)
+def test_few_faults_of_a_kind_block_only_if_all_got_worse_or_one_is_far_out(before_ms, after_ms, exit_code):
+    before, after = map(make_run_with_few_splits, (before_ms, after_ms))
+    assert judge_trials([before], [after]).exit_code == exit_code
+
+
+@pytest.mark.parametrize(("count", "exit_code"), [(24, 0), (400, 3)])
+def test_99th_percentile_blocks_only_in_a_long_run(count, exit_code):
+    before, after = (make_run_with_few_splits([20], p99_ms, count) for p99_ms in (100, 300))
+    assert judge_trials([before], [after]).exit_code == exit_code
