@@ -24,14 +24,20 @@ const NEWEST_S = 120; // seconds shown of a run in progress
 // Times are campaign times, as in the report. None are shown before the campaign begins.
 const since = (ns) => (ns - (picture.run.began_ns || 0)) / 1e9;
 const begun = () => picture.run.began_ns !== undefined || !["starting", "running"].includes(picture.run.state);
-const seconds = (ns) => ns === null || ns === undefined || !begun() ? "–" : since(ns).toFixed(3) + " s";
+// `2.057 s`, or in a long run the time of day in the host's zone, as RunClock in story/clock.py has it.
+function nameMoment(s, digits) {
+  const zeroOfDayS = picture.run.zero_of_day_s ?? null;
+  if (zeroOfDayS === null) return `${s.toFixed(digits)} s`;
+  const timeOfDay = new Date(1000 * (zeroOfDayS + s).toFixed(digits)).toISOString().slice(11);
+  return timeOfDay.slice(0, digits ? "hh:mm:ss.".length + digits : "hh:mm:ss".length);
+}
+const seconds = (ns) => ns === null || ns === undefined || !begun() ? "–" : nameMoment(since(ns), 3);
 const natural = (a, b) => a.localeCompare(b, "en", { numeric: true });
 const names = () => Object.keys(picture.boards).sort(natural);
 const inForce = () => Object.values(picture.faults).filter((fault) => ["applied", "proven", "unproven"].includes(fault.stage));
 const hasBegun = (fault) => fault.stage !== "to come";
 const markFurther = (fault) => fault.is_further ? " (further round)" : "";
 const nameFault = (fault) => `${fault.id} ${fault.kind.replaceAll("_", " ")}${markFurther(fault)}`;
-const elapsed = (s) => s < 600 ? `${s.toFixed(1)} s` : new Date(s * 1000).toISOString().slice(11, 19);
 const tellNews = ({ who, what, text }) => ({
   "none": "Nothing has happened yet.", "fault applied": `${text} began: ${who}`, "fault healed": `${text} ended`, "fault unproven": `${text} is not proven`,
   "metrics": `${who}: ${text?.replaceAll("   ", ", ") || "nothing to measure"}`, "violation": `${who}: ${text}`, "degraded": `${who} stopped taking part: ${text}`,
@@ -178,7 +184,7 @@ const drawers = {
     const untested = run.checks.filter((check) => !check.tested).map((check) => check.name);
     const passed = untested.length ? `${run.checks.length - untested.length} checks are valid; not tested: ${untested.join(", ")}` : `all ${run.checks.length} checks are valid`;
     const brief = (check) => picture.firmware && check.verdict === "invalid" ? `${check.name}: violated, see below` : `${check.name}: ${check.detail}`;
-    const tellViolation = (one) => `${one.check} at ${one.at_s.toFixed(1)} s, ${one.when}: ${one.detail}`;
+    const tellViolation = (one) => `${one.check} at ${nameMoment(one.at_s, 1)}, ${one.when}: ${one.detail}`;
     const later = broken.filter((check) => check.verdict === "invalid" && check.name !== run.violations[0]?.check).map((check) => check.name);
     const others = later.length ? [`Also violated: ${later.join(", ")}`] : [];
     seen("summary").textContent = run.verdict
@@ -202,7 +208,7 @@ const drawers = {
     }
     drawTrials(run);
     seen("summary").textContent = [seen("summary").textContent, ...run.remarks].join("\n");
-    seen("judged").textContent = run.verdict || run.judged_s === null ? "" : `Judged until ${Math.max(0, run.judged_s).toFixed(0)} s, ${run.behind_s} s behind the run.`;
+    seen("judged").textContent = run.verdict || run.judged_s === null ? "" : `Judged until ${nameMoment(Math.max(0, run.judged_s), 0)}, ${run.behind_s} s behind the run.`;
     seen("title").textContent = `Brownout: ${run.campaign || "run"}, seed ${run.seed ?? "–"}, on a ${run.rung || "–"} rig`;
     document.title = `${run.failed_test ? "test failed" : run.verdict || run.state}: ${run.campaign || "run"}, seed ${run.seed ?? ""}`;
     seen("name").textContent = run.name;
@@ -326,7 +332,7 @@ const drawers = {
       cell(row, fault.kind + markFurther(fault) + (fault.support ? ", " + fault.support : ""), "tight");
       cell(row, fault.targets || fault.select || "–");
       cell(row, fault.stage, "stage " + fault.stage.replace(" ", "-"));
-      cell(row, fault.planned_ns === undefined ? `${fault.planned_s.toFixed(3)} s` : seconds(fault.planned_ns), "number tight");
+      cell(row, fault.planned_ns === undefined ? nameMoment(fault.planned_s, 3) : seconds(fault.planned_ns), "number tight");
       for (const stage of ["applied", "proven", "healed"]) cell(row, seconds(fault.times[stage]), "number tight");
       cell(row, fault.figures || "");
       return row;
@@ -344,7 +350,7 @@ const drawers = {
     const latest = picture.news.slice().sort((a, b) => b.at_ns - a.at_ns).slice(0, MOST_NEWS);
     seen("news").replaceChildren(...(latest.length ? latest : [{ at_ns: null, what: "none" }]).map((line) => {
       const item = document.createElement("li"), time = document.createElement("time");
-      time.textContent = line.at_ns === null || !begun() ? "" : elapsed(since(line.at_ns));
+      time.textContent = line.at_ns === null || !begun() ? "" : nameMoment(since(line.at_ns), 1);
       item.className = ["violation", "fault unproven"].includes(line.what) ? "alarm" : "";
       item.append(time, tellNews(line));
       return item;
@@ -362,9 +368,9 @@ const drawers = {
     if (going) points.splice(0, points.length - NEWEST_S);
     const passed = going && points.length > 1 ? points.slice(0, -1) : points; // a partial second would look like a drop
     seen("window").textContent = going ? `Showing the last ${NEWEST_S / 60} minutes until the run is over.` : "";
-    drawPlot(seen("p-decisions"), passed, [{ key: "decisions", style: "first" }], { whole: true, shades });
-    drawPlot(seen("p-latency"), points, [{ key: "decision_ms", style: "first" }, { key: "operation_ms", style: "second" }], { least: 10, shades });
-    drawPlot(seen("p-digests"), points, [{ key: "digests", style: "third" }], { whole: true, least: 2, shades });
+    drawPlot(seen("p-decisions"), passed, [{ key: "decisions", style: "first" }], { whole: true, shades, nameMoment });
+    drawPlot(seen("p-latency"), points, [{ key: "decision_ms", style: "first" }, { key: "operation_ms", style: "second" }], { least: 10, shades, nameMoment });
+    drawPlot(seen("p-digests"), points, [{ key: "digests", style: "third" }], { whole: true, least: 2, shades, nameMoment });
   },
   lines() {
     fill("lines", picture.lines.slice().reverse().map((line) => {

@@ -18,7 +18,8 @@ function niceStep(span, most) {
 const brief = (value) => value === null || value === undefined ? "–" : value >= 100 ? value.toFixed(0) : value >= 10 ? value.toFixed(1) : String(Math.round(value * 100) / 100);
 
 // points: sorted by second. series: [{key, style, name}]; a null leaves a gap. whole: the axis has integer ticks.
-function drawPlot(figure, points, series, { whole = false, least = 1, shades = [] } = {}) {
+// nameMoment(second, digits) labels the time axis.
+function drawPlot(figure, points, series, { whole = false, least = 1, shades = [], nameMoment }) {
   const { height, left, right, top, bottom } = PLOT, box = figure.querySelector(".wide"), style = getComputedStyle(box);
   const width = Math.max(200, Math.floor(box.clientWidth - parseFloat(style.paddingLeft) - parseFloat(style.paddingRight)));
   const svg = svgNode("svg", { class: "fitted", viewBox: `0 0 ${width} ${height}`, role: "img", "aria-label": figure.dataset.label });
@@ -43,7 +44,7 @@ function drawPlot(figure, points, series, { whole = false, least = 1, shades = [
   }
   const secondStep = Math.max(1, niceStep(last - first, Math.max(2, Math.min(12, width / 70))));
   for (let second = Math.ceil(first / secondStep) * secondStep; second <= last; second += secondStep)
-    svg.append(svgNode("text", { x: x(second), y: height - 7, "text-anchor": "middle" }, second + " s"));
+    svg.append(svgNode("text", { x: x(second), y: height - 7, "text-anchor": "middle" }, nameMoment(second, 0)));
   for (const { key, style } of series) {
     let path = "", open = false;
     for (const point of points) {
@@ -55,13 +56,13 @@ function drawPlot(figure, points, series, { whole = false, least = 1, shades = [
   }
   box.replaceChildren(svg);
   const body = figure.querySelector("tbody");
-  if (figure.querySelector("details").open) fillTable(body, points, series);
+  if (figure.querySelector("details").open) fillTable(body, points, series, nameMoment);
 }
 
-function fillTable(body, points, series) {
+function fillTable(body, points, series, nameMoment) {
   const rows = points.slice(-300).reverse().map((point) => {
     const row = document.createElement("tr");
-    for (const value of [point.second, ...series.map(({ key }) => brief(point[key]))]) {
+    for (const value of [nameMoment(point.second, 0), ...series.map(({ key }) => brief(point[key]))]) {
       const cell = document.createElement("td");
       cell.className = "number";
       cell.textContent = value;

@@ -34,6 +34,7 @@ from ..check_topics import describe_checks
 from ..report.convergence import describe_headline_figures
 from ..report.cost_text import describe_degradations, describe_withdrawal, list_decay_remarks
 from ..report_part import LiveSection, ReportPart
+from ..story.clock import RunClock
 from ..story.words import ShortNames
 from .site_links import site_fault_rules
 from .time_series import LatencyHistogram, TimeSeries
@@ -104,6 +105,7 @@ class LiveState:
         self.newest_event: dict[str, Any] | None = None
         self.time_series = TimeSeries()
         self.decision_latency = LatencyHistogram()
+        self._manifest: Mapping[str, Any] = {}
         self._board_names: list[str] = []
         self._logged_events = {*LOGGED_EVENTS}
         self._has_voting_log = True  # boot events describe a board's voting status only for such a log
@@ -141,10 +143,18 @@ class LiveState:
             self._dirty_boards.add(name)
         self._own_converging_protocols = manifest.get(DIGEST_CHANGES_KEY, ())
         self.run["converges"] |= bool(self._own_converging_protocols)
+        self._manifest = manifest
+        self._set_clock()
         self._dirty_sections.add("run")
+
+    def _set_clock(self) -> None:
+        """A long run's moments are times of day, as in its report. The manifest and the plan may come in any order."""
+        clock = RunClock.for_run(self._manifest, self.run)
+        self.run["zero_of_day_s"] = None if clock.zero_unix_s is None else clock.zero_of_day_s
 
     def on_plan(self, plan: Mapping[str, Any]) -> None:
         self.run["duration_s"] = plan.get("duration_s")
+        self._set_clock()
         protocols = plan.get("protocols", DEFAULT_PROTOCOLS)
         if self.firmware is None:
             self.firmware = ReportPart.of(find_subject(plan)).create_live_section(StoredPlan.from_json(plan))

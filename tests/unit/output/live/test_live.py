@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from dataclasses import asdict
+from datetime import datetime
 from io import StringIO
 from pathlib import Path
 from typing import Any
@@ -598,3 +599,16 @@ def test_missing_live_extra_gives_install_hint(tmp_path: Path) -> None:
         assert result.returncode == 4
         assert "pip install 'brownout[live]'" in result.stderr and "Traceback" not in result.stderr
     assert list(tmp_path.iterdir()) == [], "nothing has begun"
+
+
+@pytest.mark.parametrize(("duration_s", "is_long"), [(599, False), (600, True)])
+@pytest.mark.parametrize("is_plan_first", [False, True])
+def test_long_run_has_the_clock_of_its_report(duration_s, is_long, is_plan_first):
+    state, started = LiveState(), datetime(2026, 3, 4, 1, 2, 3).astimezone()
+    steps = [
+        lambda: state.on_manifest({"started_utc": started.isoformat(), "began_ns": 2_000_000_000}),
+        lambda: state.on_plan({"duration_s": duration_s, "faults": []}),
+    ]
+    for step in reversed(steps) if is_plan_first else steps:
+        step()
+    assert state.run["zero_of_day_s"] == (3725 if is_long else None)
