@@ -43,7 +43,7 @@ def list_promised_keys(recorded_paths):
     "group",
     [
         pytest.param("runs", marks=pytest.mark.rest),
-        pytest.param("searches", marks=pytest.mark.long),
+        pytest.param("searches", marks=[pytest.mark.long, pytest.mark.minutes]),
         pytest.param("subjects", marks=[pytest.mark.long, pytest.mark.system]),
         pytest.param("lab", marks=[pytest.mark.long, pytest.mark.system]),
         pytest.param("slow", marks=pytest.mark.long),

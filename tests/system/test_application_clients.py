@@ -29,6 +29,7 @@ SHARED_CHECKS = ("durability", "linearizability", "examination", "liveness", "ma
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(3600)
 def test_sound_applications_are_not_accused_and_seldom_unknown():
     documents = {seed: simulate_campaign(draw_campaign(seed), seed)[1] for seed in range(200)}
@@ -40,6 +41,7 @@ def test_sound_applications_are_not_accused_and_seldom_unknown():
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 @pytest.mark.timeout(3600)
 def test_flaw_that_came_into_play_is_never_valid():
     counts = Counter()
