@@ -104,8 +104,17 @@ class Links:
         _sender, board, kind, _data, _sent_ms = letter
         queue, content = self._cluster.queue, read_content(letter)
         alike = (old for old in self._cluster.past[board][-MAX_TWIN_AGE:] if old[2] == kind)
-        if twins := [old for old in alike if read_content(old) != content and old not in queue]:
-            self._cluster.deliver(self._random.choice(twins))
+        twins = [old for old in alike if read_content(old) != content and old not in queue]
+        if not twins:
+            return
+
+        # A later rollout may begin at the twin's step, with only the messages that are in the queue then.
+        must_arrive = "drop" not in self.allowed
+        if must_arrive:
+            queue.appendleft(letter)
+        self._cluster.deliver(self._random.choice(twins))
+        if must_arrive:
+            queue.popleft()
 
     def _check_backlog(self) -> None:
         queue = self._cluster.queue

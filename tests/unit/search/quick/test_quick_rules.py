@@ -1,10 +1,10 @@
 """The quick loop alone finds a bug by each sort of rule, and accuses no sound twin."""
 
 import pytest
-from brownout.search.quick import endings
+from brownout.search.quick import chances, endings
 from brownout.search.quick.clients import Request
 from brownout.search.quick.search import QuickSearch
-from quick_searches import EVENTS, NOT_STORED, list_failed_checks, search_quickly, write_desk, write_own
+from quick_searches import EVENTS, NOT_STORED, list_failed_checks, search_quickly, write_desk, write_example, write_own
 from sim_runner import SIM_RIG
 from thoroughness import quick_or_long
 
@@ -140,3 +140,13 @@ def list_faults(cluster):
         cluster.replay([entry])
     is_any_lost = any(letter not in arrived | under_way for past in cluster.past for letter in past)
     return seen | ({"loss"} if is_any_lost else set())
+
+
+@pytest.mark.repeats(keep=2)
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_older_twin_costs_no_message_where_none_may_be_lost(tmp_path, monkeypatch, seed):
+    """Flooding sends nothing again, so any loss shows."""
+    monkeypatch.setattr(chances, "STALE_ANSWERS", (1,))
+    search = QuickSearch(write_example(tmp_path, "broadcast"), SIM_RIG, seed)
+    with search.running():
+        assert not any(search.find_suspect() for _rollout in range(300))
