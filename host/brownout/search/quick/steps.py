@@ -14,6 +14,7 @@ from ...execution.steps.injector import FAULT_DELAY_S
 from ...execution.steps.post import Letter, Post
 from ...protocols.hooks import START_KEY
 from ...shrinking.endings import ENDING_S, MARGIN_S, list_workloads
+from ..assumptions import list_excluded_kinds
 from .clients import Request
 from .cluster import Input, LeanCluster, SuspicionError, UnrepeatableError
 from .cluster import Letter as LeanLetter
@@ -88,11 +89,13 @@ class StepWriter:
             faulty_links |= {one.link for one in letters if one not in under_way and not _was_prompt(one)}
             yield replace(step, faulty_links=tuple(sorted(faulty_links)))
 
-    def measure_leading(self) -> Leading:
+    def measure_leading(self, *, may_lose: bool) -> Leading:
+        """Boards may leave the steps. A faulty link then loses what no step names, or else only delays it."""
+        lost_for_ms = MAX_WAIT_MS if may_lose else 0
         limits: dict[str, LinkLimits] = {}
         for letter in self.post.letters:
             if letter.delivered_ns is not None and not _was_prompt(letter):
-                known = limits.get(letter.link) or LinkLimits(letter.link, MAX_WAIT_MS, TRANSIT_MS)
+                known = limits.get(letter.link) or LinkLimits(letter.link, lost_for_ms, TRANSIT_MS)
                 delay_ms = max(known.arrive_within_ms or 0, letter.delivered_ns - letter.sent_ns + TRANSIT_MS)
                 in_order = known.in_order and not letter.has_come_out_of_order
                 limits[letter.link] = replace(known, arrive_within_ms=delay_ms, in_order=in_order)
@@ -137,7 +140,7 @@ def write_campaign(cluster: LeanCluster, suspect: Suspect) -> Campaign:
     return replace(
         campaign,
         steps=tuple(writer.iter_with_faulty_links(under_way)) or (Step(wait_ms=0.0),),
-        leading=writer.measure_leading(),
+        leading=writer.measure_leading(may_lose=not {"drop", "split"} <= list_excluded_kinds(campaign)),
         duration_s=duration_s,
         faults=(FaultSpec("search", "split", 0.0, duration_s, groups=groups),) if is_split else (),
         workload=list_workloads(load, avoids_writes=not suspect.has_load)[0],

@@ -4,6 +4,7 @@ import pytest
 from brownout.search.quick import chances, endings
 from brownout.search.quick.clients import Request
 from brownout.search.quick.search import QuickSearch
+from brownout.search.quick.steps import write_campaign
 from quick_searches import EVENTS, NOT_STORED, list_failed_checks, search_quickly, write_desk, write_example, write_own
 from sim_runner import SIM_RIG
 from thoroughness import quick_or_long
@@ -150,3 +151,15 @@ def test_older_twin_costs_no_message_where_none_may_be_lost(tmp_path, monkeypatc
     search = QuickSearch(write_example(tmp_path, "broadcast"), SIM_RIG, seed)
     with search.running():
         assert not any(search.find_suspect() for _rollout in range(300))
+
+
+def test_steps_only_delay_messages_where_none_may_be_lost(tmp_path):
+    search = QuickSearch(write_example(tmp_path, "broadcast"), SIM_RIG, 1)
+    cluster, links = search.cluster, []
+    with search.running():
+        for _rollout in range(40):
+            search.find_suspect()
+            suspect = endings.Suspect("digests", cluster.trail, tuple(cluster.queue), [cluster.boards])
+            cluster.queue.clear()
+            links += write_campaign(cluster, suspect).leading.link
+    assert links and not any(link.lost_for_ms for link in links)
