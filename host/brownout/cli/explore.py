@@ -14,7 +14,7 @@ import click
 from click.core import ParameterSource
 
 from ..errors import UsageError
-from ..util.plurals import format_count
+from ..util.plurals import format_count, inflect
 from .closing import print_verdict
 from .common import (
     NEW_FILE,
@@ -243,7 +243,8 @@ def _print_firmware_limits(result: ExplorationResult) -> None:
 
 def _describe_totals(result: ExplorationResult) -> str:
     seeds_per_s = result.tried / result.seconds if result.seconds else 0.0
-    short_runs = f" and {result.rollout_count:,} short runs" if result.rollout_count else ""
+    count = result.rollout_count
+    short_runs = f" and {count:,} {inflect(count, 'short run')}" if count else ""
     return (
         f"{format_count(result.tried, 'seed')}{short_runs} of {result.campaign}:"
         f" {format_count(len(result.violations), 'violation')},"
