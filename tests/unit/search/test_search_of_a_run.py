@@ -57,8 +57,10 @@ def test_a_find_fails_the_run_everywhere_and_its_command_repeats_it(tmp_path):
     assert run_brownout_json(tmp_path, "check", str(folder))["checks"] == document["checks"]
 
     command = shlex.split(failure.get("message").rpartition("to repeat it: brownout ")[2])
-    assert run_brownout_json(tmp_path, *command, "--out", "again")["first"]["check"] == "updates"
-    assert run_brownout_json(tmp_path, "shrink", str(folder))["check"] == "updates"
+    found_check = json.loads((folder / "search" / "verdict.json").read_text())["first"]["check"]
+    assert found_check in ("updates", "digests")  # a board that forgets may also use a version twice
+    assert run_brownout_json(tmp_path, *command, "--out", "again")["first"]["check"] == found_check
+    assert run_brownout_json(tmp_path, "shrink", str(folder))["check"] == found_check
 
     run_brownout("bundle", str(folder), "--out", "run.tar.gz", folder=tmp_path, code=0)
     with tarfile.open(tmp_path / "run.tar.gz") as bundle:
