@@ -43,8 +43,10 @@ function drawPlot(figure, points, series, { whole = false, least = 1, shades = [
     svg.append(svgNode("text", { x: left - 8, y: y(value) + 4, "text-anchor": "end" }, String(Number(value.toPrecision(6)))));
   }
   const secondStep = Math.max(1, niceStep(last - first, Math.max(2, Math.min(12, width / 70))));
-  for (let second = Math.ceil(first / secondStep) * secondStep; second <= last; second += secondStep)
-    svg.append(svgNode("text", { x: x(second), y: height - 7, "text-anchor": "middle" }, nameMoment(second, 0)));
+  for (let second = Math.ceil(first / secondStep) * secondStep; second <= last; second += secondStep) {
+    const label = nameMoment(second, 0), labelX = Math.min(x(second), width - 3.75 * label.length); // it stays inside the plot
+    svg.append(svgNode("text", { x: labelX, y: height - 7, "text-anchor": "middle" }, label));
+  }
   for (const { key, style } of series) {
     let path = "", open = false;
     for (const point of points) {
