@@ -27,6 +27,7 @@ MAX_TO_HOST = 65536  # beyond that the oldest bytes are dropped
 MAX_TO_BOARD = 65536  # beyond that the host has to wait
 PIECE_S = 0.01  # a cable with a limited speed sends this much time's worth of data at once
 INTERRUPTS_APART_S = 0.05
+TERMINAL_INPUT_BYTES = 4000  # a little less than Linux's 4096
 ESP32_BYTES_PER_S = 11_520  # 115,200 baud
 ESP32_CONSOLE_BYTES = 259  # MicroPython's ring buffer for standard input
 
@@ -289,7 +290,8 @@ class Cable:
             return before + after
         self._next_interrupt_s = now + INTERRUPTS_APART_S
         self._on_interrupt()
-        if not board_end.write_buffer:
+        # Linux accepts more than a terminal's input holds, and acts on a Ctrl-C only once there is room for it.
+        if not board_end.write_buffer and self._count_unread() + len(before) < TERMINAL_INPUT_BYTES:
             return before + CTRL_C + after
         board_end.write_buffer.clear()
         terminal = os.open(self._terminal_path, os.O_RDWR | os.O_NOCTTY)
