@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 from dataclasses import replace
 
 import pytest
@@ -137,3 +138,16 @@ def test_explore_is_unknown_if_no_seed_has_tested_a_key(tmp_path):
     campaign = read_campaign(write_application(tmp_path, SETTING.format(more=""), keys))
     exploration = explore_seeds(campaign, (9, 10), load_rig("sim"), jobs=1)
     assert (exploration.verdict, [one.seed for one in exploration.unknown]) == ("unknown", [10])
+
+
+def test_lab_keeps_to_one_core_only_while_it_runs(tmp_path, monkeypatch):
+    allowed_cores, masks, set_cores = os.sched_getaffinity(0), [], os.sched_setaffinity
+
+    def note_and_set_cores(pid, cores):
+        masks.append((pid, cores))
+        set_cores(pid, cores)
+
+    monkeypatch.setattr(os, "sched_setaffinity", note_and_set_cores)
+    simulate_application(tmp_path, IDLE, "", boards=3, duration_s=30)
+    assert any(pid and len(cores) == 1 for pid, cores in masks)
+    assert os.sched_getaffinity(0) == allowed_cores

@@ -22,7 +22,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from functools import partial
 from itertools import groupby
@@ -40,6 +40,7 @@ from .compiled_rom import ROM_LINK
 from .endpoints import READ, DatagramSocket, SimulatedCable, StreamSocket
 from .interpreter import EndlessTurnError, InterpreterFiles, spawn_interpreter
 from .loop import ORIGIN_US, SimulatedLoop
+from .one_core import OneCore
 from .stacks import parse_inspection
 
 WAIT, HALT = 0, 1
@@ -76,6 +77,7 @@ class Simulation:
     datagrams: DatagramSwitch
     draw_latency_s: Callable[[str], float]
     refuse_run: Callable[[str], None]
+    one_core: OneCore = field(default_factory=OneCore)
 
 
 class SimulatedBoard(ProgramBoard):
@@ -246,6 +248,7 @@ class SimulatedBoard(ProgramBoard):
 
     def _reap_process(self, *, powered: bool) -> None:
         super()._reap_process(powered=powered)
+        self._simulation.one_core.release()
         stop = ProgramStop.RESTART if powered else ProgramStop.POWER_LOSS
         if not (powered or self._is_falling_asleep):
             self._tell(ActionKind.LOSES_POWER)
@@ -289,6 +292,8 @@ class SimulatedBoard(ProgramBoard):
         horizon_us = ORIGIN_US + self._engine.heap[0][0] // 1000 if self._engine.heap else 0
         if self._lacks_watch:
             horizon_us, self._lacks_watch = SHOW_STACKS, False  # see `begin` in the ROM's unwinding.py
+        assert self._process is not None
+        self._simulation.one_core.note_turn(self._process.pid)
         self._grant_turn(self._files, horizon_us)
         self._serve_turn(self._files)
 
