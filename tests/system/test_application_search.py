@@ -15,6 +15,7 @@ from brownout.search.explore import explore_seeds
 from brownout.search.one_seed import try_seed
 from brownout.search.search_memory import locate_memory
 from brownout.search.searched_run import is_search_due
+from brownout.subjects.own_firmware.boards.simulated.one_core import FREE_TURNS, OneCore
 from brownout.subjects.protocols.published_bugs import CAMPAIGN_FILE, PROOF_FILE, list_application_bugs, write_protocol
 from cli_runner import run_brownout
 from drawn_applications import load_application
@@ -149,5 +150,15 @@ def test_lab_keeps_to_one_core_only_while_it_runs(tmp_path, monkeypatch):
 
     monkeypatch.setattr(os, "sched_setaffinity", note_and_set_cores)
     simulate_application(tmp_path, IDLE, "", boards=3, duration_s=30)
-    assert any(pid and len(cores) == 1 for pid, cores in masks)
+    assert any(pid and len(cores) == 1 for pid, cores in masks) == (len(allowed_cores) > 1)
+    assert os.sched_getaffinity(0) == allowed_cores
+
+
+def test_two_labs_in_one_thread_leave_it_free():
+    allowed_cores, labs = os.sched_getaffinity(0), (OneCore(), OneCore())
+    for lab in labs:
+        for _turn in range(FREE_TURNS):
+            lab.note_turn(0)
+    for lab in labs:
+        lab.release()
     assert os.sched_getaffinity(0) == allowed_cores

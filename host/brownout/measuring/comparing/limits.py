@@ -25,6 +25,7 @@ MAX_UNFINISHED_SHARE = 1 / 3  # of one side's values, beyond the other side's sh
 MIN_NEW_CASES, MIN_CASE_RATIO = 10, 3
 MIN_TAIL_SAMPLES = 10  # a tail of fewer samples can be clearly worse, but raises no doubt
 MIN_SAMPLES_FOR_FAR_TAIL = 400  # of its whole metric; ten times as many as a slow tail needs
+MAX_FAR_TAIL_RATIO = 5
 MIN_FAULTS_FOR_TREND = 3  # fewer often get worse all together by chance
 OUTLIER_RATIO = 3  # to the baseline's slowest fault of any kind
 Row = Mapping[str, Any]
@@ -64,13 +65,20 @@ def may_be_luck_of_few_cases(row: Row, metric: Metric, whole: Row) -> bool:
     if row["doubt"] != LOOKS_WORSE or row["low"] is not None:
         return False
     if metric.is_far_tail:
-        sample_count = min(whole["before"]["count"], whole["after"]["count"])
-        return bool(whole["over"] != RUN and sample_count < MIN_SAMPLES_FOR_FAR_TAIL)
+        return _may_be_luck_of_far_tail(row, whole)
     if not row["paired"]:
         return False
     if row["over"] == FAULT:
         return _may_be_luck_of_few_faults(row, whole)
     return row["over"] == RUN and whole["over"] == RUN and _may_be_luck_of_few_runs(row, metric)
+
+
+def _may_be_luck_of_far_tail(row: Row, whole: Row) -> bool:
+    """The 99th percentile of a short run rests on a few cases, and may be four times as high in the next."""
+    sample_count = min(whole["before"]["count"], whole["after"]["count"])
+    if whole["over"] == RUN or sample_count >= MIN_SAMPLES_FOR_FAR_TAIL:
+        return False
+    return find_worsening(row) < _find_worsening_at(row, MAX_FAR_TAIL_RATIO)
 
 
 def _may_be_luck_of_few_runs(row: Row, metric: Metric) -> bool:

@@ -212,7 +212,7 @@ def test_few_faults_of_a_kind_block_only_if_all_got_worse_or_one_is_far_out(befo
     assert judge_trials([before], [after]).exit_code == exit_code
 
 
-@pytest.mark.parametrize(("count", "exit_code"), [(24, 0), (400, 3)])
-def test_99th_percentile_blocks_only_in_a_long_run(count, exit_code):
-    before, after = (make_run_with_few_splits([20], p99_ms, count) for p99_ms in (100, 300))
+@pytest.mark.parametrize(("count", "after_ms", "exit_code"), [(24, 300, 0), (24, 600, 3), (400, 300, 3)])
+def test_99th_percentile_blocks_only_in_a_long_run_or_if_far_worse(count, after_ms, exit_code):
+    before, after = (make_run_with_few_splits([20], p99_ms, count) for p99_ms in (100, after_ms))
     assert judge_trials([before], [after]).exit_code == exit_code

@@ -28,14 +28,19 @@ class OneCore:
         """Call it before that board's process is woken."""
         self._turn_count += 1
         if self._turn_count == FREE_TURNS:
-            self._allowed_cores = os.sched_getaffinity(0)
-            self._core = _libc.sched_getcpu()
-            _set_cores(0, {self._core})
+            self._bind_thread()
         elif self._turn_count == PERIOD_TURNS:
             self.release()
         if self._core is not None and pid not in self._bound_pids:
             self._bound_pids.add(pid)
             _set_cores(pid, {self._core})
+
+    def _bind_thread(self) -> None:
+        """If it has only one core, another lab may have bound it, and that one has to set it free."""
+        self._allowed_cores = os.sched_getaffinity(0)
+        if len(self._allowed_cores) > 1:
+            self._core = _libc.sched_getcpu()
+            _set_cores(0, {self._core})
 
     def release(self) -> None:
         """Call it whenever a board stops, so that the thread is free once the lab has ended."""
