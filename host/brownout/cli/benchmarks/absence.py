@@ -48,7 +48,7 @@ def measure_absence(absence: Absence, seeds: Iterable[int]) -> list[Measurement]
         if run.verdict != "valid":
             raise RigError(f"the run with {absence.name} is {run.verdict} for seed {seed}")
         figures = measure_run(run.history)
-        downtimes_ms += [row["during"]["outage"]["log"]["ms"] for row in figures.study_fault_rows]
+        downtimes_ms += [downtime.ms for downtime in list_samples(figures.study_fault_rows, "log downtime")]
         fault_writes_ms += [write.ms for write in list_samples(figures.study_fault_rows, FAULT_WRITE)]
         calm_writes_ms += [write.ms for write in figures.calm_writes()]
     name = f"downtime after {absence.name}"
