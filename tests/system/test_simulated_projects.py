@@ -314,7 +314,8 @@ def test_explore_finds_a_tie_that_shrinks_and_that_its_twin_settles(tmp_path):
     seed = str(result["violations"][0]["seed"])
     assert "still shows" in run_brownout("explore", "small.toml", "--seed", seed, folder=tmp_path, code=1).stdout
     shrunk = run_brownout_json(tmp_path, "shrink", allowed_codes=(1,))
-    assert (shrunk["after"]["faults"], shrunk["after"]["inputs"]) == (1, 2)
+    assert shrunk["after"]["inputs"] == 2
+    assert shrunk["after"]["faults"] <= 1, "two presses between two broadcasts make a tie even without the split"
     assert 'program = "app"' in (tmp_path / "minimal.toml").read_text()
     run_brownout("run", "minimal.toml", "--rig", "sim", folder=tmp_path, code=1)
     write_campaign(tmp_path, f"COMPARED = 2{TIE}", SPLIT, TIE_KEYS)
