@@ -122,7 +122,12 @@ def test_open_console_is_named_and_nothing_is_switched(bench, other_laptop):
             other_laptop("heal", code=0)
             other_laptop("power", "on", "all", code=0)
             assert board_processes(bench) == processes
-            other_laptop("flash", "b2", code=0)
+
+            # This laptop has no record of the cluster, so `flash` wants to ask all voters for it.
+            message = other_laptop("flash", "b2", code=4)
+            assert f"process {console.pid} (brownout console b1" in message
+            assert "does not exist" not in message
+            other_laptop("flash", "b2", "--new-cluster", code=0)
         finally:
             console.terminate()
 

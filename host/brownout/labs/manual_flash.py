@@ -85,12 +85,24 @@ class ManualFlash:
 
         # The user has not named these, so none is switched on or reset by force, and each runs on afterwards.
         states = self.open_rig.power.state(names)
-        sightings = {name: Sighting(problem=f"{name} is off") for name in names if not states[name].on}
+        sightings = {}
+        for name in names:
+            problem = self._explain_busy_port(name) if states[name].on else f"{name} is off"
+            if problem:
+                sightings[name] = Sighting(problem=problem)
         targets = self.open_rig.flash_targets_outside_run([name for name in names if name not in sightings])
         if targets:
             self.open_rig.lab.wait_for_ports([target.board for target in targets])
             sightings |= _read_sightings(survey_boards(targets, reset=True, rescue=None, progress=self.progress))
         return sightings
+
+    def _explain_busy_port(self, name: str) -> str:
+        """Says who holds the board's port, or nothing if it is free."""
+        try:
+            self.open_rig.lab.require_free_ports([name])
+        except RigError as refusal:
+            return str(refusal)
+        return ""
 
 
 def _read_sightings(results: Sequence[FlashResult]) -> dict[str, Sighting]:
