@@ -60,7 +60,7 @@ def test_unmeasured_rig_waits_and_measured_rig_plans(tmp_path):
         assert wait_until(lambda: not is_alive(json.loads(guard_file.read_text())["guard"]), 5.0, 0.05)
 
         run_brownout("rig", "qualify", rig.source, code=0)
-        fail_over = load_campaign("fail-over")
+        fail_over = without_further_round(load_campaign("fail-over"))
         split = replace(load_campaign("split-brain").faults[0], at_s=6.3, for_s=2.0)
         campaign = replace(fail_over, faults=(*fail_over.faults[:2], split), duration_s=9.0)
         truth, faults = run_and_compare(campaign, rig, tmp_path)
