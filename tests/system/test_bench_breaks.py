@@ -50,7 +50,9 @@ BREAKS = {
 }
 
 
-@pytest.mark.parametrize("name", BREAKS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.minutes if name == "sleep" else ()) for name in BREAKS]
+)
 @pytest.mark.parametrize(("seed", "stage"), [(1, "applied"), (2, "healed"), (3, "planned")])
 def test_soak_outlasts_a_break(bench, tmp_path, name, seed, stage):
     with Night(bench, tmp_path, "soak", "--for", "60s", "--seed", seed) as night:
@@ -65,7 +67,7 @@ def test_soak_outlasts_a_break(bench, tmp_path, name, seed, stage):
 
 def test_run_does_not_take_back_boards_that_another_has_used(bench, tmp_path):
     other_rig = shutil.copy(bench.rig.source, Path(bench.rig.source).with_name("copy.toml"))
-    flash = ["sh", "-c", '. "$0"; brownout flash --rig "$1"', bench.folder / "env", other_rig]
+    flash = ["sh", "-c", '. "$0"; brownout flash --new-cluster --rig "$1"', bench.folder / "env", other_rig]
     with Night(bench, tmp_path, "soak", "--for", "60s") as night:
         night.start().wait_until(lambda: "campaign soak" in night.output)
         night.process.send_signal(signal.SIGSTOP)

@@ -54,6 +54,7 @@ def test_flaw_in_play_is_never_valid(seed):
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 def test_flaws_come_into_play_and_sound_protocols_pass():
     counts = Counter()
     for seed in range(CASE_COUNT):

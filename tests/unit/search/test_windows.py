@@ -98,6 +98,7 @@ def test_late_violation_is_shrunk_from_its_minute(late_run: Path) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.minutes
 def test_bug_that_needs_a_long_history_widens_the_window(tmp_path: Path) -> None:
     shrunk = shrink_run(read_failed_run(record_long_run(tmp_path, 25)), RIG)
     assert shrunk.window_s.until_s - shrunk.window_s.from_s == pytest.approx(245)
