@@ -82,6 +82,22 @@ def test_state_that_changes_only_between_faults_is_not_tested():
     assert "`inputs`" in doubt["remedy"]
 
 
+def judge_record_of_search(script):
+    history = script.history()
+    limits = {**history.manifest["checks"], "allow_idle_faults": True}
+    return check_history(replace(history, manifest={**history.manifest, "checks": limits}))["verdict"]
+
+
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize(("changed_boards", "verdict"), [("b1 b2 b3", "valid"), ("b1 b2", "invalid"), ("", "unknown")])
+def test_record_of_a_search_is_judged_by_changes_that_meet_no_fault(seed, changed_boards, verdict):
+    random = Random(seed)
+    script = ClusterScript(state=COLOUR, on_time=True).say(0, "b1 b2 b3", "colour red")
+    for board in changed_boards.split():
+        script.say(random.uniform(2, 4), board, "colour blue")
+    assert judge_record_of_search(script) == verdict
+
+
 def test_boards_without_a_state_pass_by_working_through_a_partition():
     assert ClusterScript().split(4, 12, "b1 b2", "b3").judge("comes back")[0] == "valid"
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from itertools import chain, combinations
+from itertools import chain, combinations, pairwise, product
 from typing import Any
 
 from ....checkers.analysis.run.run import Run
@@ -30,7 +30,7 @@ from .lost_values import Restart, count_restarts_by_key, find_restarts
 from .remembers import MAX_SETTINGS
 from .shown_holdings import ShownStateMeter
 from .shown_states import INPUT, MAX_INPUT_DELAY_NS, NO_STATE, SHOWS, SINGLE_KEY, Report, ShownStates
-from .uptime import find_unseen_spans, sorted_board_events, under_test_config
+from .uptime import find_unseen_spans, is_record_of_search, sorted_board_events, under_test_config
 
 NAME = "agreement"
 ADD_INPUTS = "let `inputs` in [under_test] change it, with `each_fault = true`"
@@ -78,13 +78,30 @@ def check(run: Run) -> Check:
     _report_lost_values(run, states, restarts, findings)
     _count_restarts(run, states, restarts, findings)
     if len(states.boards) > 1:
-        return _conclude(run, states, company, restarts, findings)
+        result = _conclude(run, states, company, restarts, findings)
+        # The search can make boards disagree by the timing of inputs alone, so its record needs no fault for a test.
+        if not result.tested and is_record_of_search(run) and _were_connected_after_last_change(states, company):
+            return findings.check(f"{len(states.boards)} boards agreed after the state had changed")
+        return result
 
     # `lasts` compares a board with itself.
     if restarts:
         return findings.check(f"{states.boards[0]} kept its state over {format_count(len(restarts), 'restart')}")
     result = findings.not_tested("no restart showed whether a changed value is kept")
     return result if result.tested else replace(result, remedy=CHANGE_BEFORE_CUT)
+
+
+def _were_connected_after_last_change(states: ShownStates, company: Company) -> bool:
+    """False if the state never changed."""
+    change_times_ns = []
+    for board, key in product(states.boards, states.keys):
+        reports = states.series(board, key)
+        change_times_ns += [later.at_ns for earlier, later in pairwise(reports) if not states.agree(earlier, later)]
+    if not change_times_ns:
+        return False
+    last_change_ns = max(change_times_ns)
+    pairs = combinations(states.showing_boards, 2)
+    return any(end_ns > last_change_ns for pair in pairs for _, end_ns in company.stretches(*pair))
 
 
 def _count_restarts(run: Run, states: ShownStates, restarts: Sequence[Restart], findings: Findings) -> None:
