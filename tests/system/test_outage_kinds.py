@@ -12,8 +12,8 @@ from cli_runner import run_brownout_json, run_in_process
 pytestmark = [pytest.mark.system, pytest.mark.rest]
 
 # It looks up its broker only once, and never waits for an answer.
-PROGRAM = r"""led = machine.Pin("LED")
-import socket, time
+PROGRAM = r"""import machine, socket, time
+led = machine.Pin("LED")
 broker = socket.getaddrinfo("broker.example", 1883)[0][-1]
 while True:
     link = socket.socket()
