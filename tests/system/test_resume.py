@@ -53,6 +53,13 @@ def format_night(*kinds):
         {CHECKS}"""
 
 
+def assert_each_fault_is_counted(document, planned_count):
+    """How many faults the further round adds depends on the heals that a break has spoiled."""
+    rows = document["metrics"]["faults"]
+    assert sum(not row.get("is_further") for row in rows) == planned_count
+    assert document["judged"]["of_faults"] == len(rows) > planned_count
+
+
 def assert_sound(night, break_count=1):
     document = night.wait_for_verdict()
     assert document["verdict"] != "invalid" and not list_doubts(document), night.output
@@ -88,7 +95,7 @@ def test_run_outlives_four_deaths_of_its_host(bench, tmp_path, seed):
             if random.random() < 0.5:
                 night.lose_unsynced_ends(random)
         document = assert_sound(night.start(), break_count=3)
-    assert document["judged"]["of_faults"] - 8 in (2, 3, 4)  # the further round adds one or two of each kind
+    assert_each_fault_is_counted(document, planned_count=8)
     boots = RunReplay(read_recording(night.folder)).run()
     assert not any(boot.difference for boot in boots)
     last_boots = {boot.board: boot for boot in boots}.values()  # no break has ended these
@@ -125,7 +132,8 @@ def test_run_outlives_a_power_cut_and_a_new_address(bench, tmp_path):
         document = night.wait_for_verdict()
     assert document["verdict"] != "invalid" and list_doubts(document).keys() <= {"faults"}, night.output
     assert sum("resumed" in mishap["text"] for mishap in document["mishaps"]) == 1 < len(document["mishaps"])
-    assert document["judged"]["of_faults"] == 4 + 1 and "not healed" not in night.output, night.output
+    assert_each_fault_is_counted(document, planned_count=4)
+    assert "not healed" not in night.output, night.output
 
 
 def measure_resume(night):
