@@ -131,6 +131,7 @@ def test_eventually_without_observations_and_a_wait_in_vain(tmp_path, rig):
     assert list_failed_checks(tmp_path, text, rig) >= {"eventually", "order"}
 
 
+@pytest.mark.rest
 def test_explore_objects_to_an_early_until(tmp_path):
     (tmp_path / "still.py").write_text(PROTOCOL)
     (tmp_path / "mine.py").write_text(PASSING_CHECK + "def until(boards): return True")

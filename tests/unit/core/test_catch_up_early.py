@@ -144,6 +144,7 @@ def test_limit_counts_a_round_trip_per_page():
     assert CatchUp("log", 0.0, 9).least_ms(sim) == 2 * 7.0
 
 
+@pytest.mark.rest
 def test_own_protocol_hears_of_returns_and_replays(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "listener.py").write_text(LISTENER, encoding="utf-8")

@@ -27,6 +27,7 @@ DURATIONS = st.lists(st.floats(0.001, 1000, allow_nan=False), min_size=1, max_si
 
 
 @given(DURATIONS)
+@pytest.mark.rest
 def test_sample_has_the_usual_median_and_a_measured_p99(values):
     sample = SampleSummary.from_values(values)
     assert sample.count == len(values)

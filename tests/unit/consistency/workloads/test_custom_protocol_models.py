@@ -45,6 +45,7 @@ def test_correct_counter_stays_valid_under_faults(tmp_path: Path, model: str) ->
     assert [(seed_result.seed, seed_result.unknown, seed_result.detail) for seed_result in search.unknown] == []
 
 
+@pytest.mark.rest
 def test_boot_that_is_cut_just_after_its_cable_returns_leaves_nothing_open(tmp_path: Path) -> None:
     search = explore_seeds(read_campaign(write_tally_campaign(tmp_path)), range(17, 18), RIG, jobs=1)
     assert [seed_result.detail for seed_result in (*search.violations, *search.unknown)] == []

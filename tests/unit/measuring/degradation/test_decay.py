@@ -130,6 +130,7 @@ def test_reads_of_the_log_are_no_load_on_the_flash():
     assert gather_costs(Run(history)).load == (len(history.operations), put_count)
 
 
+@pytest.mark.rest
 def test_further_series_of_a_boards_figure_do_not_hide_its_rise():
     for seed in range(20):
         all_series = list_cost_series(draw_message_table(seed, 120, lambda share: 1.6 if share > 0.8 else 1))

@@ -44,6 +44,7 @@ def copy_protocol_with_patch(folder: Path, old: str = "", new: str = "") -> Path
     return folder / "registers.toml"
 
 
+@pytest.mark.rest
 def test_correct_protocol_stays_valid_under_faults() -> None:
     search = explore_seeds(
         read_campaign(CUSTOM_FOLDER / "registers.toml"),
