@@ -12,7 +12,7 @@ from cli_runner import run_brownout
 from namespace_bench import NamespaceBench
 
 pytestmark = [pytest.mark.system, pytest.mark.rest, pytest.mark.needs("mosquitto", "nft")]
-TIGHTEST_MODELS = ("esp32", "pico-w")  # of each family, the one with the least memory
+MODELS_IN_CI = ("esp32", "pico-w")  # one of each family
 CAMPAIGN = """
 [campaign]
 name = "reconnect"
@@ -31,7 +31,7 @@ converge_within_s = 60.0
 
 
 @pytest.mark.parametrize(
-    "model", [pytest.param(name, marks=[pytest.mark.long] * (name not in TIGHTEST_MODELS)) for name in MEMORY_MODELS]
+    "model", [pytest.param(name, marks=[pytest.mark.long] * (name not in MODELS_IN_CI)) for name in MEMORY_MODELS]
 )
 def test_board_reconnects_with_its_defaults(tmp_path, model):
     with NamespaceBench(tmp_path, {"east": ["b1", "b2"]}, bare=True, heap=model) as bench:

@@ -39,7 +39,7 @@ def find_median_latency_ms(result):
     return latencies_ns[len(latencies_ns) // 2] / 1e6
 
 
-def list_planned_faults(result):
+def list_common_faults(result):
     """Whether a fault is also repeated at its full length depends on what the run has shown."""
     return [row for row in result.document["metrics"]["faults"] if not row.get("is_full_length")]
 
@@ -54,7 +54,7 @@ def test_figures_are_those_of_a_quick_disk_or_are_marked(tmp_path, sync_ms):
     assert quick.verdict == slow.verdict == in_pieces["verdict"] == "valid"
     assert not count_marks(quick.document["metrics"]) and any("disk" in note for note in slow.document["notes"])
     assert find_median_latency_ms(slow) == pytest.approx(find_median_latency_ms(quick), rel=0.3)
-    for rows in zip(list_planned_faults(quick), list_planned_faults(slow), strict=True):
+    for rows in zip(list_common_faults(quick), list_common_faults(slow), strict=True):
         true, measured = (row["during"]["outage"]["log"] for row in rows)
         is_equal = abs(true["ms"] - measured["ms"]) <= true.get("error_ms", 0) + measured.get("error_ms", 0)
         assert is_equal or DISK in measured.get("touched_by", ()), (true, measured)
